@@ -6,8 +6,8 @@ import { globSync, readFileSync } from 'node:fs'
 import { basename, join, matchesGlob } from 'node:path'
 import test from 'node:test'
 import { build } from 'esbuild'
-import type { Command } from '#cli/shared/command.ts'
-import { commands } from '#cli/commands.ts'
+import { type Command, loadCommands } from '#cli/shared/command.ts'
+import { registry } from '#cli/commands.ts'
 import { environmentName, parseOptions } from '#cli/shared/options/parse.ts'
 import { parseYaml } from './yaml.ts'
 
@@ -31,14 +31,14 @@ const { services, volumes } = parseYaml(read('compose.yaml')) as {
   readonly services: Readonly<Record<string, Service>>
   readonly volumes: Readonly<Record<string, unknown>>
 }
-const everyFlag = commands.flatMap(({ options }) => Object.values(options).map(({ flag }) => flag))
+const commands = await loadCommands(registry)
 
 /** Checks the words after `drover`. @throws Fault if an option is unknown, invalid or missing */
 function checkCommand(words: readonly string[], environment: Readonly<Record<string, string>>): Command {
   const command = commands.find(({ name }) => words.slice(0, name.split(' ').length).join(' ') === name)
   assert.ok(command !== undefined, `there is no command ${words[0]}`)
   const args = words.slice(command.name.split(' ').length)
-  const { operands } = parseOptions(command.options, { args, environment }, everyFlag)
+  const { operands } = parseOptions(command.options, { args, environment })
   assert.deepEqual(operands, [])
   const own = Object.values(command.options).map(({ flag }) => environmentName(flag))
   for (const name of Object.keys(environment)) assert.ok(own.includes(name), `${words[0]} reads no ${name}`)

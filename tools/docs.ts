@@ -5,15 +5,20 @@
  */
 import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs'
 import { limitsOf } from '#cli/config.ts'
-import { commands } from '#cli/commands.ts'
-import { valueName } from '#cli/shared/options/help.ts'
+import { registry } from '#cli/commands.ts'
+import { loadCommands } from '#cli/shared/command.ts'
+import { flagUsage } from '#cli/shared/options/flags.ts'
+import { groupOptions } from '#cli/shared/options/help.ts'
 import { environmentName, resolveOptions } from '#cli/shared/options/parse.ts'
 import { quantity } from '#cli/shared/options/shown.ts'
+import type { OptionSpec } from '#lib/options.ts'
 import { CONDITIONS } from '#telemetry/condition-table.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 import { type Signature, signatureOf, TYPES } from '#rpc/signature.ts'
 import { alerts, SEVERITIES } from './monitoring/alerts.ts'
 import { declaredMetrics, type Metric, rolesWith } from './monitoring/metrics.ts'
+
+const commands = await loadCommands(registry)
 
 const sources = (): string[] =>
   globSync('src/**/*.ts')
@@ -21,31 +26,61 @@ const sources = (): string[] =>
     .sort()
 
 export function renderOptions(): string {
-  const sections = commands.map((command) => {
-    const rows = Object.values(command.options).map((spec) => {
-      const value = spec.default === undefined ? (spec.required ? 'needed' : '') : `\`${spec.default}\``
-      const flag = `\`--${spec.flag} ${valueName(spec)}`.trimEnd().replaceAll('|', '\\|')
-      return `| ${flag}\` | \`${environmentName(spec.flag)}\` | ${value} | ${spec.help.replaceAll('|', '\\|')} |`
+  const cell = (text: string): string => text.replaceAll('|', '\\|')
+  const row = (spec: OptionSpec): string => {
+    const value = spec.default ? `\`${spec.default}\`` : spec.required ? 'required' : ''
+    const help = cell(spec.help).replaceAll('<', '&lt;')
+    return `| \`${cell(flagUsage(spec))}\` | \`${environmentName(spec.flag)}\` | ${value} | ${help} |`
+  }
+  // A group is printed once, and later commands with the same options in it link to that place.
+  const printedAt = new Map<string, string>()
+  const sections = commands.map(({ name, summary, description, operands, examples, options }) => {
+    const shared: string[] = []
+    const rows = [...groupOptions(Object.values(options))].flatMap(([heading, specs]) => {
+      const own = specs.map(row)
+      const first = heading === 'Options' ? undefined : printedAt.get(own.join())
+      if (first !== undefined) {
+        shared.push(`[${heading}](#drover-${first.replaceAll(' ', '-')})`)
+        return []
+      }
+      printedAt.set(own.join(), name)
+      return heading === 'Options' ? own : [`| **${heading}** | | | |`, ...own]
     })
-    const table =
-      rows.length === 0 ? [] : ['| flag | environment | default | what |', '|---|---|---|---|', ...rows, '']
-    return [`## drover ${command.name}`, '', `${command.summary}`, '', ...table].join('\n')
+    return [
+      `## drover ${name}`,
+      `${summary}. ${description}`,
+      operands && `Usage: \`drover ${name} [options] ${operands}\``,
+      ['```sh', ...examples, '```'].join('\n'),
+      rows.length > 0 &&
+        ['| Flag | Variable | Default | Description |', '|---|---|---|---|', ...rows].join('\n'),
+      shared.length > 0 && `It also accepts these groups of options: ${shared.join(', ')}.`,
+    ]
+      .filter(Boolean)
+      .join('\n\n')
   })
-  return `# Options
+  return `# Commands and options
 
-Made from the option tables by \`node tools/docs.ts\`.
+Generated from the option tables by \`node tools/docs.ts\`. \`drover help COMMAND\` shows a command's most common
+options, and \`drover COMMAND --help-all\` shows all of them.
 
-The first of these that has a value counts: the flag, the environment variable, the config file, the
-[control store](control.md#settings-generations-and-api-keys), the default.
-\`--config FILE\` names the config file, a JSON object of flag names and values. An unknown name is an error
-that names the nearest known one.
+An option takes its value from the first of these sources that has one:
 
-${sections.join('\n')}`
+1. The flag. A list is separated by commas, or repeats its flag. \`--no-NAME\` turns a switch off.
+2. The environment variable. A switch is \`true\` or \`false\`.
+3. The config file that \`--config FILE\` or \`DROVER_CONFIG\` names: a JSON object of flag names and values.
+4. The [control store](control.md#settings-generations-and-api-keys).
+5. The default.
+
+Commands can share one environment and one config file: each ignores the options of the others. A name that no
+command has is an error. \`drover config show COMMAND\` prints each effective value and its source.
+
+${sections.join('\n\n')}
+`
 }
 
 export function renderLimits(): string {
   const sections = commands.flatMap((command) => {
-    const { values } = resolveOptions(command.options, { args: [], environment: {} }, [])
+    const { values } = resolveOptions(command.options, { args: [], environment: {} })
     const limits = limitsOf(command, values)
     if (limits.length === 0) return []
     const rows = limits.map(

@@ -1,65 +1,225 @@
-/** All commands, in the order of the help. */
-import type { Command } from './shared/command.ts'
-import { checkCommand } from './replica/check.ts'
-import { configShowCommand } from './config.ts'
-import { keyCommands } from './control/keys.ts'
-import { controlServeCommand } from './control/serve.ts'
-import { steeringCommands } from './control/steering.ts'
-import { switchCommand } from './control/switch.ts'
-import { apiKeyCommand } from './gateway/key-command.ts'
-import { generationCommand, settingCommand } from './control/tables.ts'
-import { withControl } from './control/with-control.ts'
-import { dashboardCommand } from './dashboard/dashboard.ts'
-import { devCommand } from './dev/dev.ts'
-import { drainCommand } from './replica/drain.ts'
-import { exportCommand } from './replica/export.ts'
-import { feedInspectCommand, feedServeCommand } from './feed/feed.ts'
-import { feedCopyCommand, feedVerifyCommand } from './feed/feed-tools.ts'
-import { feedRaiseCommand } from './feed/feed-raise.ts'
-import { feedTrimCommand } from './feed/feed-trim.ts'
-import { fenceCommand } from './feed/fence.ts'
-import { gatewayCommand } from './gateway/gateway.ts'
-import { importCommand } from './master/import.ts'
-import { maintainCommand } from './master/maintain.ts'
-import { masterCommand } from './master/master.ts'
-import { replicaCommand } from './replica/replica.ts'
-import { statusCommand } from './dashboard/status-command.ts'
-import { clientCommand } from './snapshot/client.ts'
-import { createCommand } from './snapshot/create.ts'
-import { planCommand } from './snapshot/plan.ts'
-import { refreshCommand } from './snapshot/refresh.ts'
-import { listCommand, pruneCommand, verifyCommand } from './snapshot/repository.ts'
-import { restoreCommand } from './snapshot/restore.ts'
-import { retainCommand } from './snapshot/retain.ts'
+/** The registry of commands, in the order of the help. A command's code is loaded only when it is needed. */
+import { type Command, type DefinedCommand, loadCommands, type Registry } from './shared/command.ts'
 
-const roles = [masterCommand, replicaCommand, gatewayCommand, feedServeCommand]
-
-const others: readonly Command[] = [
-  devCommand,
-  ...roles.map((role) => withControl(role, { embedsMember: role === gatewayCommand })),
-  feedInspectCommand,
-  feedTrimCommand,
-  feedRaiseCommand,
-  feedVerifyCommand,
-  feedCopyCommand,
-  ...[createCommand, listCommand, verifyCommand, pruneCommand, restoreCommand, retainCommand, clientCommand],
-  refreshCommand,
-  planCommand,
-  controlServeCommand,
-  ...keyCommands,
-  ...steeringCommands,
-  settingCommand(roles),
-  generationCommand,
-  apiKeyCommand,
-  dashboardCommand,
-  statusCommand,
-  drainCommand,
-  switchCommand,
-  maintainCommand,
-  fenceCommand,
-  importCommand,
-  exportCommand,
-  checkCommand,
+export const registry: Registry = [
+  {
+    name: 'dev',
+    summary: 'Run a local cluster with a dashboard',
+    load: async () => (await import('./dev/dev.ts')).devCommand,
+  },
+  {
+    name: 'master',
+    summary: "Run a master: verify a node's blocks and publish them",
+    load: async () => asRole((await import('./master/master.ts')).masterCommand),
+  },
+  {
+    name: 'replica',
+    summary: 'Run a replica: apply the feed and serve JSON-RPC',
+    load: async () => asRole((await import('./replica/replica.ts')).replicaCommand),
+  },
+  {
+    name: 'gateway',
+    summary: 'Run a gateway: a JSON-RPC load balancer with a monotonic head',
+    load: async () => asRole((await import('./gateway/gateway.ts')).gatewayCommand, { embedsMember: true }),
+  },
+  {
+    name: 'dashboard',
+    summary: 'Serve the web dashboard',
+    load: async () => (await import('./dashboard/dashboard.ts')).dashboardCommand,
+  },
+  {
+    name: 'status',
+    summary: "Show the cluster's health (--watch, --members, --json)",
+    load: async () => (await import('./dashboard/status-command.ts')).statusCommand,
+  },
+  {
+    name: 'drain',
+    summary: 'Stop a replica without failing a request',
+    load: async () => (await import('./replica/drain.ts')).drainCommand,
+  },
+  {
+    name: 'snapshot create',
+    summary: 'Take a verified snapshot of a running replica',
+    load: async () => (await import('./snapshot/create.ts')).createCommand,
+  },
+  {
+    name: 'snapshot list',
+    summary: 'List snapshots and execution client backups',
+    load: async () => (await import('./snapshot/repository.ts')).listCommand,
+  },
+  {
+    name: 'snapshot verify',
+    summary: "Verify a snapshot's chunks and state root",
+    load: async () => (await import('./snapshot/repository.ts')).verifyCommand,
+  },
+  {
+    name: 'snapshot prune',
+    summary: 'Delete old snapshots and unreferenced chunks',
+    load: async () => (await import('./snapshot/repository.ts')).pruneCommand,
+  },
+  {
+    name: 'snapshot restore',
+    summary: "Restore a replica's data directory from a snapshot",
+    load: async () => (await import('./snapshot/restore.ts')).restoreCommand,
+  },
+  {
+    name: 'snapshot retain',
+    summary: 'Test a restore, then trim the feed up to that snapshot',
+    load: async () => (await import('./snapshot/retain.ts')).retainCommand,
+  },
+  {
+    name: 'snapshot client',
+    summary: "Back up an execution client's data directory",
+    load: async () => (await import('./snapshot/client.ts')).clientCommand,
+  },
+  {
+    name: 'key',
+    summary: 'Manage API keys',
+    load: async () => (await import('./gateway/key-command.ts')).apiKeyCommand,
+  },
+  {
+    name: 'config show',
+    summary: 'Print the effective options, their sources, and all limits',
+    load: async () => (await import('./config.ts')).configShowCommand,
+  },
+  {
+    name: 'feed serve',
+    summary: 'Run a feed host: the embedded alternative to Kafka',
+    load: async () => asRole((await import('./feed/feed.ts')).feedServeCommand),
+  },
+  {
+    name: 'feed inspect',
+    summary: "Print a feed's records, or a summary of them",
+    load: async () => (await import('./feed/feed.ts')).feedInspectCommand,
+  },
+  {
+    name: 'feed trim',
+    summary: 'Delete the oldest records of a feed',
+    load: async () => (await import('./feed/feed-trim.ts')).feedTrimCommand,
+  },
+  {
+    name: 'feed upgrade',
+    summary: 'Upgrade a feed to the newest record schema',
+    load: async () => (await import('./feed/feed-raise.ts')).feedRaiseCommand,
+  },
+  {
+    name: 'feed verify',
+    summary: 'Verify every record of a feed against the block headers',
+    load: async () => (await import('./feed/feed-tools.ts')).feedVerifyCommand,
+  },
+  {
+    name: 'feed copy',
+    summary: 'Copy or mirror a feed to another feed host or to Kafka',
+    load: async () => (await import('./feed/feed-tools.ts')).feedCopyCommand,
+  },
+  {
+    name: 'control serve',
+    summary: 'Run a member of the control store',
+    load: async () => (await import('./control/serve.ts')).controlServeCommand,
+  },
+  {
+    name: 'control get',
+    summary: 'Read a key',
+    load: async () => (await import('./control/keys.ts')).getCommand,
+  },
+  {
+    name: 'control set',
+    summary: 'Write a key',
+    load: async () => (await import('./control/keys.ts')).setCommand,
+  },
+  {
+    name: 'control delete',
+    summary: 'Delete a key',
+    load: async () => (await import('./control/keys.ts')).deleteCommand,
+  },
+  {
+    name: 'control watch',
+    summary: 'Watch the keys under a prefix',
+    load: async () => (await import('./control/keys.ts')).watchCommand,
+  },
+  {
+    name: 'control members',
+    summary: 'List the members of the control store',
+    load: async () => (await import('./control/steering.ts')).membersCommand,
+  },
+  {
+    name: 'control add',
+    summary: 'Add a member to the control store',
+    load: async () => (await import('./control/steering.ts')).addCommand,
+  },
+  {
+    name: 'control remove',
+    summary: 'Remove a member from the control store',
+    load: async () => (await import('./control/steering.ts')).removeCommand,
+  },
+  {
+    name: 'control move-leader',
+    summary: 'Transfer leadership to another member',
+    load: async () => (await import('./control/steering.ts')).moveLeaderCommand,
+  },
+  {
+    name: 'control setting',
+    summary: 'Manage options that all processes of a role share',
+    load: async () => (await import('./control/tables.ts')).settingCommand(loadRoles),
+  },
+  {
+    name: 'control generation',
+    summary: "Manage the cluster's generations and their feeds",
+    load: async () => (await import('./control/tables.ts')).generationCommand,
+  },
+  {
+    name: 'maintain',
+    summary: 'Run a command on a node while another node serves',
+    load: async () => (await import('./master/maintain.ts')).maintainCommand,
+  },
+  {
+    name: 'switch',
+    summary: 'Switch the gateways to another generation or cluster',
+    load: async () => (await import('./control/switch.ts')).switchCommand,
+  },
+  {
+    name: 'fence',
+    summary: 'Exclude a faulty master and replace its blocks',
+    load: async () => (await import('./feed/fence.ts')).fenceCommand,
+  },
+  {
+    name: 'import',
+    summary: 'Import and verify blocks from an RLP file',
+    load: async () => (await import('./master/import.ts')).importCommand,
+  },
+  {
+    name: 'export',
+    summary: "Export a store's blocks to an RLP file",
+    load: async () => (await import('./replica/export.ts')).exportCommand,
+  },
+  {
+    name: 'check',
+    summary: "Recompute a store's state root from its flat state",
+    load: async () => (await import('./replica/check.ts')).checkCommand,
+  },
+  {
+    name: 'refresh',
+    summary: 'Start a new generation and switch the gateways to it',
+    load: async () => (await import('./snapshot/refresh.ts')).refreshCommand,
+  },
+  {
+    name: 'plan',
+    summary: 'Estimate availability, machines, disk space and cost',
+    load: async () => (await import('./snapshot/plan.ts')).planCommand,
+  },
+  {
+    name: 'completion',
+    summary: 'Print a completion script for bash, zsh or fish',
+    load: async () => (await import('./completion.ts')).completionCommand,
+  },
 ]
 
-export const commands: readonly Command[] = [...others, configShowCommand(others)]
+const ROLES = ['master', 'replica', 'gateway', 'feed serve']
+
+async function asRole(role: DefinedCommand, options?: { embedsMember: boolean }): Promise<Command> {
+  return (await import('./control/with-control.ts')).withControl(role, options)
+}
+
+function loadRoles(): Promise<Command[]> {
+  return loadCommands(registry.filter(({ name }) => ROLES.includes(name)))
+}

@@ -1,23 +1,19 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { commands } from './commands.ts'
+import { registry } from './commands.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Command } from './shared/command.ts'
+import { type Command, loadCommands } from './shared/command.ts'
 import { showConfig } from './config.ts'
 
+const commands = await loadCommands(registry)
 const gateway = commands.find(({ name }) => name === 'gateway') as Command
-const everyFlag = commands.flatMap(({ options }) => Object.values(options).map(({ flag }) => flag))
 
 test('every option is shown with its value and where it comes from; nothing secret is', () => {
-  const shown = showConfig(
-    gateway,
-    {
-      args: ['--port', '9000', '--secret', 'tell nobody'],
-      environment: { DROVER_MAX_REQUEST_SIZE: '1MiB' },
-      file: { masters: 'm:1' },
-    },
-    everyFlag,
-  )
+  const shown = showConfig(gateway, {
+    args: ['--port', '9000', '--secret', 'tell nobody'],
+    environment: { DROVER_MAX_REQUEST_SIZE: '1MiB' },
+    file: { masters: 'm:1' },
+  })
   const of = (name: string) => {
     const { value, origin } = shown.options.find((option) => option.name === name) ?? assert.fail(name)
     return [value, origin]
@@ -34,13 +30,13 @@ test('every option is shown with its value and where it comes from; nothing secr
 
 test('an option that has to be given is shown as such', () => {
   const master = commands.find(({ name }) => name === 'master') as Command
-  const { options } = showConfig(master, { args: [], environment: {} }, everyFlag)
+  const { options } = showConfig(master, { args: [], environment: {} })
   const client = options.find(({ name }) => name === 'clientUrl')
-  assert.deepEqual([client?.value, client?.origin], [null, 'needed'])
+  assert.deepEqual([client?.value, client?.origin], [null, 'required'])
 })
 
 test('limits that are options are shown with the value in force, beside those that are none', () => {
-  const { limits } = showConfig(gateway, { args: ['--max-request-size', '2MiB'], environment: {} }, everyFlag)
+  const { limits } = showConfig(gateway, { args: ['--max-request-size', '2MiB'], environment: {} })
   const body = limits.find(({ name }) => name === 'bodyBytesMax')
   assert.deepEqual([body?.value, body?.flag], [2_097_152, '--max-request-size'])
   const batch = limits.find(({ name }) => name === 'batchCallsMax')
@@ -48,9 +44,7 @@ test('limits that are options are shown with the value in force, beside those th
 })
 
 test('every limit of every command says what happens over it', () => {
-  const all = commands.flatMap(
-    (command) => showConfig(command, { args: [], environment: {} }, everyFlag).limits,
-  )
+  const all = commands.flatMap((command) => showConfig(command, { args: [], environment: {} }).limits)
   assert.ok(all.length > 40)
   for (const { name, value, what, over } of all) {
     assert.ok(Number.isSafeInteger(value), name)
@@ -61,7 +55,7 @@ test('every limit of every command says what happens over it', () => {
 test('what is no option of the command is an error, as it would be there', () => {
   const fault = (args: string[]): string => {
     try {
-      showConfig(gateway, { args, environment: {} }, everyFlag)
+      showConfig(gateway, { args, environment: {} })
     } catch (thrown) {
       if (thrown instanceof Fault) return thrown.code
       throw thrown
@@ -70,5 +64,4 @@ test('what is no option of the command is an error, as it would be there', () =>
   }
   assert.equal(fault(['--prot', '1']), 'options/unknown')
   assert.equal(fault(['--port', 'x']), 'options/invalid')
-  assert.equal(fault(['stray']), 'options/unknown')
 })

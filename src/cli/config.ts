@@ -1,20 +1,17 @@
 /**
- * `drover config show [COMMAND]` prints the settings that a command would run with. It lists each option with
- * its value and origin, and each limit, configurable or fixed, with the effect of exceeding it. The data
- * comes from the tables that the code itself reads.
+ * `drover config show [COMMAND]` prints the effective configuration: each option with its value and source, and each
+ * limit with the effect of exceeding it. The data comes from the tables that the commands themselves use.
  */
-import { entryLines } from '#cli/shared/options/help.ts'
-import { columns, quantity, shownValue } from '#cli/shared/options/shown.ts'
+import { formatEntry } from '#cli/shared/options/help.ts'
 import { environmentName, type Origin, resolveOptions, type Written } from '#cli/shared/options/parse.ts'
-import { nearestCommand } from '#cli/shared/options/nearest.ts'
-import { readConfigFile } from '#cli/shared/config-file.ts'
-import { Fault } from '#lib/fault.ts'
+import { columns, quantity, shownValue } from '#cli/shared/options/shown.ts'
 import type { LimitUnit } from '#lib/limit.ts'
 import type { OptionSpec, OptionTable } from '#lib/options.ts'
-import type { Command } from './shared/command.ts'
+import { requireCommand } from './program.ts'
+import { type Command, loadCommands, readSources, type Registry } from './shared/command.ts'
 
 const options = {
-  json: { flag: 'json', type: 'switch', help: 'print it as one JSON object' },
+  json: { flag: 'json', type: 'switch', help: 'Print JSON' },
 } as const satisfies OptionTable
 
 interface ShownOption {
@@ -23,8 +20,8 @@ interface ShownOption {
   readonly environment: string
   /** In milliseconds and bytes; secrets are hidden; null where there is none. */
   readonly value: unknown
-  /** `needed`: it must be given before the command can start. */
-  readonly origin: Origin | 'needed'
+  /** `required`: the option is missing, so the command would not start. */
+  readonly origin: Origin | 'required'
   readonly text: string
 }
 
@@ -44,56 +41,40 @@ export interface ShownConfig {
   readonly limits: readonly ShownLimit[]
 }
 
-/** @param others every other command */
-export function configShowCommand(others: readonly Command[]): Command {
-  return {
-    name: 'config show',
-    summary: 'every option of a command with where its value comes from, and all limits',
-    text: `
-Shows the named command with the options after its name, or all commands if none is named.
-  drover config show gateway --port 9000
-  drover config show feed serve --json`,
-    options,
-    async run(args, everyFlag) {
-      const { args: rest, file } = readConfigFile(args, process.env)
-      const words = rest.filter((word) => word !== '--json')
-      const command = commandOf(words, others)
-      const own = command === undefined ? [] : words.slice(command.name.split(' ').length)
-      const written = { args: own, environment: process.env, ...(file === undefined ? {} : { file }) }
-      const chosen = command === undefined ? others : [command]
-      const stored = await command?.stored?.(written, everyFlag)
-      const shown = chosen.map((each) => showConfig(each, { ...written, stored }, everyFlag))
-      const json = rest.length > words.length
-      process.stdout.write(
-        json ? `${JSON.stringify({ commands: shown }, null, 2)}\n` : shown.map(render).join('\n'),
-      )
-    },
-  }
-}
-
-/** Undefined where none is named. @throws Fault options/unknown */
-function commandOf(words: readonly string[], others: readonly Command[]): Command | undefined {
-  const [first] = words
-  if (first === undefined) return undefined
-  const found = others.find(({ name }) => name.split(' ').every((word, i) => words[i] === word))
-  if (found !== undefined) return found
-  const names = others.map(({ name }) => name)
-  const close = nearestCommand(words, names)
-  const hint = close === undefined ? '' : `; did you mean "${close}"?`
-  throw new Fault(
-    'options/unknown',
-    `there is no command "${first}"${hint} (it is one of ${names.join(', ')})`,
-  )
-}
-
-/** @throws Fault options/unknown, options/invalid */
-export function showConfig(command: Command, written: Written, everyFlag: readonly string[]): ShownConfig {
-  const { values, origins, operands } = resolveOptions(command.options, written, everyFlag)
-  if (operands.length > 0)
-    throw new Fault(
-      'options/unknown',
-      `"${operands[0]}" is neither an option of drover ${command.name} nor its value`,
+export const configShowCommand: Command = {
+  name: 'config show',
+  description:
+    'Resolves the options of the named command as it would, from flags, the environment, the config file and the control store. Without a name, shows all commands.',
+  operands: '[command [its options]]',
+  examples: ['drover config show gateway --port 9000', 'drover config show feed serve --json'],
+  options,
+  async run(args, registry) {
+    const rest = args.filter((word) => word !== '--json')
+    const shown = await showCommands(rest, registry)
+    process.stdout.write(
+      rest.length < args.length
+        ? `${JSON.stringify({ commands: shown }, null, 2)}\n`
+        : shown.map(render).join('\n'),
     )
+  },
+}
+
+async function showCommands(args: readonly string[], registry: Registry): Promise<ShownConfig[]> {
+  // `--config FILE` may also precede the command's name.
+  const nameAt = args[0] === '--config' ? 2 : args[0]?.startsWith('--config=') ? 1 : 0
+  if (args.length <= nameAt) {
+    const written = await readSources({ name: 'config show', options }, { args }, registry)
+    return (await loadCommands(registry)).map((command) => showConfig(command, written))
+  }
+  const { entry, args: own } = requireCommand(args.slice(nameAt), registry)
+  const command = await entry.load()
+  const written = await readSources(command, { args: [...args.slice(0, nameAt), ...own] }, registry)
+  return [showConfig(command, { ...written, stored: await command.stored?.(written) })]
+}
+
+/** Resolves a command's options and limits for display. @throws Fault options/unknown, options/invalid */
+export function showConfig(command: Command, written: Written): ShownConfig {
+  const { values, origins } = resolveOptions(command.options, written)
   return {
     command: command.name,
     options: Object.entries(command.options).map(([name, spec]) =>
@@ -110,7 +91,7 @@ function showOption(name: string, spec: OptionSpec, value: unknown, origin: Orig
     flag: `--${spec.flag}`,
     environment: environmentName(spec.flag),
     value: spec.secret !== undefined && value !== undefined ? text : (value ?? null),
-    origin: spec.required && value === undefined ? 'needed' : origin,
+    origin: spec.required && value === undefined ? 'required' : origin,
     text,
   }
 }
@@ -145,8 +126,8 @@ function render({ command, options: shown, limits }: ShownConfig): string {
     text === '' ? '–' : text,
     origin === 'environment' ? `environment (${environment})` : origin,
   ])
-  const limitLines = limits.flatMap(({ what, value, unit, over, flag }) =>
-    entryLines(quantity(value, unit), `${what}; over it: ${over}${flag === null ? '' : ` (${flag})`}`),
+  const limitLines = limits.map(({ what, value, unit, over, flag }) =>
+    formatEntry(quantity(value, unit), `${what}; if exceeded, ${over}${flag === null ? '' : ` (${flag})`}`),
   )
   return [
     `drover ${command}`,

@@ -8,14 +8,16 @@ export const overlayOptions = {
     flag: 'join',
     type: 'list',
     default: '',
-    value: 'ADDRESS,…',
-    help: 'the --gossip-listen address of any member, or of several: this process joins their overlay',
+    value: 'address,...',
+    group: 'Cluster',
+    help: 'Discover the cluster through the gossip address of any member',
   },
   gossipListen: {
     flag: 'gossip-listen',
     type: 'text',
-    value: 'ADDRESS',
-    help: 'host:port or unix:PATH at which other members reach this process (default with --join: any port of 127.0.0.1)',
+    value: 'address',
+    group: 'Cluster',
+    help: 'Gossip address at which other members reach this process (default with --join: a free port on 127.0.0.1)',
   },
 } as const satisfies OptionTable
 

@@ -17,7 +17,8 @@ export const memoryOptions = {
     flag: 'max-memory',
     type: 'bytes',
     min: 134_217_728,
-    help: 'memory that this process may use, beside what its control group or the system allows; near it new requests are refused',
+    group: 'Limits',
+    help: 'Memory limit of this process, in addition to the cgroup and system limits. New requests are rejected close to it',
   },
 } as const satisfies OptionTable
 

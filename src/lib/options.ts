@@ -1,6 +1,31 @@
 import type { LimitUnit } from './limit.ts'
 
-/** Options as data. One table per role defines the command line, environment, config file, help and docs. */
+/** The headings of a command's help, in order. Options without a group come first. */
+export const OPTION_GROUPS = [
+  'With --members',
+  'Cluster',
+  'Execution client',
+  'Storage',
+  'Retention',
+  'State sync',
+  'Snapshots',
+  'Verification',
+  'JSON-RPC',
+  'HTTP',
+  'Routing',
+  'Access control',
+  'Limits',
+  'Gateway group',
+  'Control store',
+  'Control store member',
+  'Security',
+  'Kafka',
+  'etcd',
+  'Telemetry',
+  'Logging',
+] as const
+
+/** One option. Its flag, environment variable, config key, help, completion and docs all derive from this. */
 export interface OptionSpec {
   /** Without dashes, kebab-case: `block-time`. The environment name is DROVER_ and the flag in upper snake case. */
   readonly flag: string
@@ -20,9 +45,11 @@ export interface OptionSpec {
   readonly choices?: readonly string[]
   readonly min?: number
   readonly max?: number
-  /** One line, for a person. */
+  /** Begins with a capital and has no final period. The help appends the default. */
   readonly help: string
-  /** Name of the value in the help: `DIR` in `--datadir DIR`. */
+  /** The heading under which the help lists the option. */
+  readonly group?: (typeof OPTION_GROUPS)[number]
+  /** The placeholder in the help: `dir` in `--datadir <dir>`. */
   readonly value?: string
   /** Present if the option is a limit. It says what happens beyond the limit. */
   readonly over?: string

@@ -20,14 +20,17 @@ export const gateOptions = {
     default: '512',
     min: 1,
     max: 100_000,
-    help: 'concurrent requests of one client (an IPv4 address, or an IPv6 network of 64 bits); users behind a proxy are told apart where --trusted-proxies names it',
-    over: 'refused with -32005 and 503',
+    group: 'Limits',
+    help: 'Maximum number of concurrent requests per caller (an IPv4 address or an IPv6 /64). Behind a proxy, set --trusted-proxies',
+    over: 'requests are rejected with -32005 and HTTP 503',
   },
   trustedProxies: {
     flag: 'trusted-proxies',
     type: 'list',
     default: '127.0.0.1,::1',
-    help: 'addresses and networks (10.0.0.0/8) of proxies whose X-Forwarded-For names the client',
+    value: 'cidr,...',
+    group: 'Limits',
+    help: 'Addresses and networks of proxies whose X-Forwarded-For header identifies the caller',
   },
 } as const
 

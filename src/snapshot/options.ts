@@ -9,15 +9,17 @@ export const repositoryOptions = {
     flag: 'snapshots',
     type: 'list',
     default: '',
-    value: 'PLACE,…',
-    help: 'where snapshots are kept: a folder, s3://BUCKET/PREFIX or peer:ADDRESS; a process that restores tries each in turn',
+    value: 'location,...',
+    group: 'Snapshots',
+    help: 'Snapshot locations: a directory, s3://BUCKET/PREFIX or peer:ADDRESS (read-only). A restore tries each in order',
   },
   s3Endpoint: {
     flag: 's3-endpoint',
     type: 'text',
-    value: 'URL',
     secret: 'url',
-    help: "an S3 server that is not Amazon's; credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+    value: 'url',
+    group: 'Snapshots',
+    help: 'Endpoint of an S3-compatible server. Credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY',
   },
 } as const satisfies OptionTable
 
@@ -25,20 +27,24 @@ export const baseOptions = {
   ...repositoryOptions,
   snapshots: {
     ...repositoryOptions.snapshots,
-    help: 'where snapshots are kept: a folder, s3://BUCKET/PREFIX, peer:ADDRESS or overlay; each is tried in turn (default with --join: overlay)',
+    value: 'location,...',
+    group: 'Snapshots',
+    help: 'Restore from a directory, s3://BUCKET/PREFIX, peer:ADDRESS or gossip, tried in order (default with --join: gossip)',
   },
   basePath: {
     flag: 'base-datadir',
     type: 'text',
-    value: 'DIR',
-    help: "this replica's own folder for the snapshot that it stands on; it may be on a slower disk (default: in --datadir)",
+    value: 'dir',
+    group: 'Snapshots',
+    help: "Directory for this replica's base snapshot, which may be on a slower disk (default: inside --datadir)",
   },
   rebaseIntervalMs: {
     flag: 'rebase-interval',
     type: 'duration',
     default: '10m',
     min: 1_000,
-    help: 'how often the replica looks for a newer snapshot to fold its top into',
+    group: 'Snapshots',
+    help: 'How often to check for a newer snapshot and drop the local state that it covers',
   },
 } as const satisfies OptionTable
 
@@ -47,16 +53,18 @@ export const metricsOptions = {
     flag: 'metrics-host',
     type: 'text',
     default: '127.0.0.1',
-    value: 'HOST',
-    help: 'where /live and /metrics are served',
+    value: 'host',
+    group: 'Telemetry',
+    help: 'Listen address for /live and /metrics',
   },
   metricsPort: {
     flag: 'metrics-port',
     type: 'integer',
     min: 0,
     max: 65_535,
-    value: 'PORT',
-    help: 'port of HTTP for /live and /metrics (0: any; default: neither is served)',
+    value: 'port',
+    group: 'Telemetry',
+    help: 'Port for /live and /metrics; 0 picks a free port (default: disabled)',
   },
 } as const satisfies OptionTable
 

@@ -1,6 +1,9 @@
 /** Command lines for deployments. Each is parsed with its command's own option table, so it has no unknown option. */
-import { commands } from '#cli/commands.ts'
+import { registry } from '#cli/commands.ts'
+import { loadCommands } from '#cli/shared/command.ts'
 import { parseOptions } from '#cli/shared/options/parse.ts'
+
+const commands = await loadCommands(registry)
 
 export const CLUSTER = 'mainnet'
 

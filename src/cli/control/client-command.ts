@@ -18,21 +18,24 @@ export const clientOptions = {
 
 export function clientCommand<const T extends OptionTable>(definition: {
   readonly name: string
-  readonly summary: string
+  readonly description: string
+  readonly examples: readonly string[]
   /** The allowed rows of operands. A word in capitals stands for any word. */
   readonly forms: readonly string[]
   readonly options?: T
   run(control: Control | ControlClient, operands: readonly string[], values: OptionValues<T>): Promise<void>
 }): Command {
-  const { name } = definition
-  const usage = definition.forms.map((form) => `drover ${name} ${form}`.trim())
+  const { name, description, examples, forms } = definition
+  const usage = forms.map((form) => `drover ${name} ${form}`.trim())
+  const alternatives = forms.filter(Boolean).join(' | ')
   return defineCommand({
     name,
-    summary: definition.summary,
-    text: `\nSee docs/control.md.\n  ${usage.join('\n  ')}`,
+    description,
+    examples,
+    ...(alternatives && { operands: forms.includes('') ? `[${alternatives}]` : alternatives }),
     options: { ...definition.options, ...clientOptions } as OptionTable,
     async run({ values, operands }) {
-      if (!definition.forms.some((form) => fits(operands, form))) throw wrong(`write ${usage.join(', or ')}`)
+      if (!definition.forms.some((form) => fits(operands, form))) throw wrong(`usage: ${usage.join(', or ')}`)
       const { openControl } = await import('./open.ts')
       const control = openControl(
         values as unknown as ControlSettings,

@@ -10,75 +10,84 @@ const READS = ['linearizable', 'lease', 'follower', 'any'] as const
 const ifRevision = {
   flag: 'if-revision',
   type: 'integer',
-  value: 'N',
-  help: 'only if the key has this revision; 0: only if it is absent',
+  value: 'revision',
+  help: 'Write only if the key is at this revision; 0 means that it must not exist',
 } as const
 
-export const keyCommands = [
-  clientCommand({
-    name: 'control get',
-    summary: 'reads a key of the control store',
-    forms: ['KEY'],
-    options: {
-      isPrefix: { flag: 'prefix', type: 'switch', help: 'all keys that begin so, as one line of JSON each' },
-      json: { flag: 'json', type: 'switch', help: 'print key, value and revision as JSON' },
-      read: {
-        flag: 'read',
-        type: 'text',
-        default: 'linearizable',
-        value: 'KIND',
-        help: `${READS.join(', ')}, or the age that the answer may have (500ms)`,
-      },
+export const getCommand = clientCommand({
+  name: 'control get',
+  description: 'Prints the value of a key, and fails if the key does not exist.',
+  examples: ['drover control get colour --json', 'drover control get config/ --prefix'],
+  forms: ['KEY'],
+  options: {
+    isPrefix: {
+      flag: 'prefix',
+      type: 'switch',
+      help: 'Print every key with this prefix, one JSON object per line',
     },
-    async run(control, [key = ''], { isPrefix, json, read }) {
-      if (isPrefix) return sayJson((await control.list(key, readIn(read))).items)
-      const item = await control.get(key, readIn(read))
-      if (item === undefined) throw new Fault('control/absent', `there is no key "${key}"`)
-      say([json ? JSON.stringify(item) : item.value])
+    json: { flag: 'json', type: 'switch', help: 'Print the key, value and revision as JSON' },
+    read: {
+      flag: 'read',
+      type: 'text',
+      default: 'linearizable',
+      value: 'mode',
+      help: 'Read consistency: linearizable, lease, follower, any, or a maximum staleness such as 500ms',
     },
-  }),
-  clientCommand({
-    name: 'control set',
-    summary: 'writes a key of the control store',
-    forms: ['KEY VALUE'],
-    options: {
-      ifRevision,
-      ttlMs: { flag: 'ttl', type: 'duration', min: 1, help: 'delete the key after this time' },
+  },
+  async run(control, [key = ''], { isPrefix, json, read }) {
+    if (isPrefix) return sayJson((await control.list(key, readIn(read))).items)
+    const item = await control.get(key, readIn(read))
+    if (item === undefined) throw new Fault('control/absent', `there is no key "${key}"`)
+    say([json ? JSON.stringify(item) : item.value])
+  },
+})
+
+export const setCommand = clientCommand({
+  name: 'control set',
+  description: 'Prints the new revision. Use --if-revision for compare-and-swap.',
+  examples: ['drover control set colour blue --if-revision 0'],
+  forms: ['KEY VALUE'],
+  options: {
+    ifRevision,
+    ttlMs: { flag: 'ttl', type: 'duration', min: 1, help: 'Delete the key after this time' },
+  },
+  async run(control, [key = '', value = ''], values) {
+    const lease = values.ttlMs === undefined ? undefined : await control.grant(values.ttlMs)
+    await write(control, { key, value, lease: lease?.id }, values.ifRevision)
+  },
+})
+
+export const deleteCommand = clientCommand({
+  name: 'control delete',
+  description: 'Prints the new revision. Use --if-revision for compare-and-swap.',
+  examples: ['drover control delete colour'],
+  forms: ['KEY'],
+  options: { ifRevision },
+  run: (control, [key = ''], values) => write(control, { key, value: null }, values.ifRevision),
+})
+
+export const watchCommand = clientCommand({
+  name: 'control watch',
+  description: 'Prints the current keys and then every change, one JSON object per line.',
+  examples: ['drover control watch config/'],
+  forms: ['', 'PREFIX'],
+  options: {
+    after: {
+      flag: 'after',
+      type: 'integer',
+      value: 'revision',
+      help: 'Print only the changes after this revision',
     },
-    async run(control, [key = '', value = ''], values) {
-      const lease = values.ttlMs === undefined ? undefined : await control.grant(values.ttlMs)
-      await write(control, { key, value, lease: lease?.id }, values.ifRevision)
-    },
-  }),
-  clientCommand({
-    name: 'control delete',
-    summary: 'deletes a key of the control store',
-    forms: ['KEY'],
-    options: { ifRevision },
-    run: (control, [key = ''], values) => write(control, { key, value: null }, values.ifRevision),
-  }),
-  clientCommand({
-    name: 'control watch',
-    summary: 'prints the keys with a prefix, and then each change',
-    forms: ['', 'PREFIX'],
-    options: {
-      after: {
-        flag: 'after',
-        type: 'integer',
-        value: 'REVISION',
-        help: 'print only the changes after this revision',
-      },
-    },
-    async run(control, [prefix = ''], { after }) {
-      const { items, revision } =
-        after === undefined ? await control.list(prefix) : { items: [], revision: after }
-      sayJson(items)
-      await runTask('watch', async (_scope, stop) => {
-        for await (const changes of control.watch(prefix, revision, stop)) sayJson(changes)
-      })
-    },
-  }),
-]
+  },
+  async run(control, [prefix = ''], { after }) {
+    const { items, revision } =
+      after === undefined ? await control.list(prefix) : { items: [], revision: after }
+    sayJson(items)
+    await runTask('watch', async (_scope, stop) => {
+      for await (const changes of control.watch(prefix, revision, stop)) sayJson(changes)
+    })
+  },
+})
 
 async function write(control: Control, put: Put, revision: number | undefined): Promise<void> {
   const written = await control.write([put], revision === undefined ? [] : [{ key: put.key, revision }])

@@ -18,10 +18,22 @@ export const homeOptions = { ...secretOptions, ...tlsOptions, ...logOptions }
 
 export const controlServeCommand = defineCommand({
   name: 'control serve',
-  summary: 'runs a member of the control store',
-  text: `
-Three members agree on settings, generations and API keys while one of them is down (docs/control.md).
-  drover control serve --control-id 1 --control-datadir ./c1 --control-initial-cluster 1=a:8670,2=b:8670,3=c:8670`,
+  description:
+    'The control store replicates settings, generations and API keys with Raft. Three members tolerate the loss of one (docs/control.md).',
+  examples: [
+    'drover control serve --control-id 1 --control-datadir ./c1 \\\n    --control-initial-cluster 1=a:8670,2=b:8670,3=c:8670',
+  ],
+  featured: [
+    'control-id',
+    'control-datadir',
+    'control-initial-cluster',
+    'control-listen',
+    'control-host',
+    'control-port',
+    'control-token-file',
+    'join',
+    'secret-file',
+  ],
   options: { ...memberOptions, ...overlayOptions, ...memoryOptions, ...homeOptions },
   limits: {
     ...controlLimits,

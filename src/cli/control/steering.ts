@@ -6,56 +6,61 @@ import type { Control } from '#control/control.ts'
 import { clientCommand, say } from './client-command.ts'
 import { memberIn, numberIn, wrong } from './options.ts'
 
-export const steeringCommands = [
-  clientCommand({
-    name: 'control members',
-    summary: 'shows the members of the control store',
-    forms: [''],
-    options: { json: { flag: 'json', type: 'switch', help: 'print them as one JSON object' } },
-    async run(control, _operands, { json }) {
-      const topology = await own(control).steer({ kind: 'members' })
-      say(json ? [JSON.stringify(topology)] : linesOf(topology))
+export const membersCommand = clientCommand({
+  name: 'control members',
+  description: "Prints the Raft term, the commit index, and each member's role and progress.",
+  examples: ['drover control members --control 10.0.0.1:8670'],
+  forms: [''],
+  options: { json: { flag: 'json', type: 'switch', help: 'Print JSON' } },
+  async run(control, _operands, { json }) {
+    const topology = await own(control).steer({ kind: 'members' })
+    say(json ? [JSON.stringify(topology)] : linesOf(topology))
+  },
+})
+
+export const addCommand = clientCommand({
+  name: 'control add',
+  description: 'Start the new member first. It becomes a voter once it has caught up with the log.',
+  examples: ['drover control add 4=10.0.0.4:8670', 'drover control add 4=10.0.0.4:8670 --replace 2'],
+  forms: ['ID=HOST:PORT'],
+  options: {
+    isLearner: {
+      flag: 'learner',
+      type: 'switch',
+      help: 'Add the member as a learner, which replicates the log and serves reads but does not vote',
     },
-  }),
-  clientCommand({
-    name: 'control add',
-    summary: 'adds a running member, which votes once it has the log',
-    forms: ['ID=HOST:PORT'],
-    options: {
-      isLearner: {
-        flag: 'learner',
-        type: 'switch',
-        help: 'it gets the log and answers reads, but has no vote',
-      },
-      replaced: {
-        flag: 'replace',
-        type: 'integer',
-        min: 1,
-        value: 'ID',
-        help: 'remove this member in the same step',
-      },
+    replaced: {
+      flag: 'replace',
+      type: 'integer',
+      min: 1,
+      value: 'id',
+      help: 'Remove this member in the same membership change',
     },
-    async run(control, [word = ''], { isLearner, replaced }) {
-      const seats: SeatWish[] = [{ ...memberIn(word), as: isLearner ? 'learner' : 'voter' }]
-      if (replaced !== undefined) seats.push({ id: replaced, as: 'removed' })
-      say(linesOf(await own(control).steer({ kind: 'seat', seats })))
-    },
-  }),
-  clientCommand({
-    name: 'control remove',
-    summary: 'removes a member of the control store for good',
-    forms: ['ID'],
-    run: async (control, [id]) =>
-      say(linesOf(await own(control).steer({ kind: 'seat', seats: [{ id: numberIn(id), as: 'removed' }] }))),
-  }),
-  clientCommand({
-    name: 'control move-leader',
-    summary: 'makes a voter the leader of the control store',
-    forms: ['ID'],
-    run: async (control, [id]) =>
-      say([`the member ${(await own(control).steer({ kind: 'transfer', to: numberIn(id) })).leader} leads`]),
-  }),
-]
+  },
+  async run(control, [word = ''], { isLearner, replaced }) {
+    const seats: SeatWish[] = [{ ...memberIn(word), as: isLearner ? 'learner' : 'voter' }]
+    if (replaced !== undefined) seats.push({ id: replaced, as: 'removed' })
+    say(linesOf(await own(control).steer({ kind: 'seat', seats })))
+  },
+})
+
+export const removeCommand = clientCommand({
+  name: 'control remove',
+  description: 'Stop the member afterwards. Its ID cannot be used again.',
+  examples: ['drover control remove 2'],
+  forms: ['ID'],
+  run: async (control, [id]) =>
+    say(linesOf(await own(control).steer({ kind: 'seat', seats: [{ id: numberIn(id), as: 'removed' }] }))),
+})
+
+export const moveLeaderCommand = clientCommand({
+  name: 'control move-leader',
+  description: 'The target must be a voter. A leader also transfers leadership when it receives SIGTERM.',
+  examples: ['drover control move-leader 3'],
+  forms: ['ID'],
+  run: async (control, [id]) =>
+    say([`the member ${(await own(control).steer({ kind: 'transfer', to: numberIn(id) })).leader} leads`]),
+})
 
 function own(control: Control | ControlClient): ControlClient {
   if ('steer' in control) return control

@@ -9,30 +9,29 @@ import { clientOptions, say } from './client-command.ts'
 import { frontIn, wrong } from './options.ts'
 
 const options = {
-  generation: { flag: 'generation', type: 'integer', min: 1, value: 'N', help: 'the generation to serve' },
-  cluster: { flag: 'cluster', type: 'text', value: 'ID', help: 'the cluster to serve' },
-  group: { ...frontOptions.group, help: 'the --group of the gateways' },
+  generation: { flag: 'generation', type: 'integer', min: 1, value: 'n', help: 'Generation to serve' },
+  cluster: { flag: 'cluster', type: 'text', value: 'id', help: 'Cluster to serve' },
+  group: { ...frontOptions.group, help: 'Gateway group to switch' },
   timeoutMs: {
     flag: 'timeout',
     type: 'duration',
     default: '60s',
     min: 1,
-    help: 'how long to wait for that feed to reach the served head',
+    help: 'How long to wait for the new feed to reach the served head',
   },
   isForced: {
     flag: 'force',
     type: 'switch',
-    help: 'do not compare that feed with the served head: users may see the head go back',
+    help: 'Skip the comparison with the served head. Callers may see the head move backwards',
   },
   ...clientOptions,
 } as const satisfies OptionTable
 
 export const switchCommand = defineCommand({
   name: 'switch',
-  summary: 'lets the gateways serve another generation or cluster, without a step back of the head',
-  text: `
-The gateways need --control, and links to the replicas of both feeds (docs/gateways.md). The command returns when no request is bound to the old feed any more.
-  drover switch --generation 2 --control 127.0.0.1:8670`,
+  description:
+    'The head does not move backwards. The gateways need --control, and links to the replicas of both feeds (docs/gateways.md). Returns when no request uses the old feed any more.',
+  examples: ['drover switch --generation 2 --control 127.0.0.1:8670'],
   options,
   async run({ values }) {
     if ((values.generation ?? values.cluster) === undefined)

@@ -17,13 +17,15 @@ import { clientCommand, say } from './client-command.ts'
 import { addressIn, numberIn, wrong } from './options.ts'
 import { type Role, roleName, sharedOptions } from './stored.ts'
 
-export function settingCommand(roles: readonly Role[]): Command {
+export function settingCommand(loadRoles: () => Promise<readonly Role[]>): Command {
   return clientCommand({
     name: 'control setting',
-    summary: 'options that all processes of a role take at their next start',
+    description:
+      'A setting applies to every process of a role that starts with --control, unless a flag, variable or config file overrides it. Only numbers, sizes, durations and choices can be stored.',
+    examples: ['drover control setting', 'drover control setting set master heartbeat-interval 500ms'],
     forms: ['', 'set ROLE FLAG VALUE', 'delete ROLE FLAG'],
     async run(control, [verb, name = '', flag = '', value]) {
-      if (value !== undefined) checkSetting(roles, { name, flag, value })
+      if (value !== undefined) checkSetting(await loadRoles(), { name, flag, value })
       if (verb !== undefined)
         await control.write([{ key: `${SETTINGS}${name}/${flag}`, value: value ?? null }])
       say(
@@ -55,12 +57,17 @@ function checkSetting(
       `"${flag}" is no number, size, time or choice of drover ${role.name}${close === undefined ? '' : `; did you mean ${close}?`}`,
     )
   }
-  resolveOptions(role.options, { args: [`--${flag}=${value}`], environment: {} }, [])
+  resolveOptions(role.options, { args: [`--${flag}=${value}`], environment: {} })
 }
 
 export const generationCommand = clientCommand({
   name: 'control generation',
-  summary: 'the feeds of the cluster, and the one that starting processes join',
+  description:
+    'Each generation has one feed. A process that starts with --control and without --feed joins the current generation.',
+  examples: [
+    'drover control generation add 10.0.0.5:8650 --master-quorum 2',
+    'drover control generation use 2',
+  ],
   forms: ['', 'add FEED', 'use N'],
   options: { agree: masterOptions.agree },
   async run(control, [verb, word = ''], { agree }) {

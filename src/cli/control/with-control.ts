@@ -1,5 +1,5 @@
 /** Adds the control store as a source of a role's options. A gateway can also embed a member of that store. */
-import { type Command, type DefinedCommand, writtenIn } from '#cli/shared/command.ts'
+import { type Command, type DefinedCommand, readSources } from '#cli/shared/command.ts'
 import { parseOptions, resolveOptions, type Written } from '#cli/shared/options/parse.ts'
 import { loggerFor } from '#cli/shared/logging.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
@@ -16,8 +16,9 @@ const added = {
     flag: 'generation',
     type: 'integer',
     min: 1,
-    value: 'N',
-    help: 'the generation in the control store whose feed this process uses (default: the current one)',
+    value: 'n',
+    group: 'Control store',
+    help: 'Generation in the control store whose feed to use (default: the current one)',
   },
 } as const satisfies OptionTable
 
@@ -27,20 +28,18 @@ type Values = OptionValues<typeof added & typeof memberOptions & typeof homeOpti
 
 export function withControl(role: DefinedCommand, { embedsMember = false } = {}): Command {
   const options: OptionTable = { ...role.options, ...added, ...(embedsMember && memberOptions) }
-  const valuesIn = (written: Written, everyFlag: readonly string[]) =>
-    resolveOptions(options, written, everyFlag).values as unknown as Values
+  const valuesIn = (written: Written) => resolveOptions(options, written).values as unknown as Values
   const storedFor = async (
     written: Written,
-    everyFlag: readonly string[],
     withoutCopy: 'wait' | 'fail',
   ): Promise<Record<string, string>> => {
-    const values = valuesIn(written, everyFlag)
+    const values = valuesIn(written)
     const { control, feed, controlGeneration: generation } = values
     if (control === undefined && generation !== undefined) throw wrong('--generation needs --control')
     if (control === undefined) return {}
     const check = (config: readonly Item[]): Record<string, string> => {
       const stored = storedOptions(role, config, { feed, generation })
-      valuesIn({ ...written, stored }, everyFlag)
+      valuesIn({ ...written, stored })
       return stored
     }
     return check(
@@ -50,21 +49,15 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
   return {
     ...role,
     options,
-    stored: (written, everyFlag) => storedFor(written, everyFlag, 'fail'),
-    async run(args, everyFlag) {
-      const written = writtenIn(args)
-      const values = valuesIn(written, everyFlag)
+    stored: (written) => storedFor(written, 'fail'),
+    async run(args, registry) {
+      const written = await readSources({ ...role, options }, { args }, registry)
+      const values = valuesIn(written)
       // First, because the store may need this member for its quorum.
       const stopMember =
         (values.controlId ?? values.controlDataPath) === undefined ? undefined : await carryMember(values)
       try {
-        await role.start(
-          parseOptions(
-            options,
-            { ...written, stored: await storedFor(written, everyFlag, 'wait') },
-            everyFlag,
-          ),
-        )
+        await role.start(parseOptions(options, { ...written, stored: await storedFor(written, 'wait') }))
       } finally {
         await stopMember?.()
       }

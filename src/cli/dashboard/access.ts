@@ -11,15 +11,17 @@ export const tokenOptions = {
   dashboardToken: {
     flag: 'dashboard-token',
     type: 'text',
-    value: 'TEXT',
     secret: 'value',
-    help: 'the token that opens the page, at least 16 characters; better in the environment or a file',
+    value: 'token',
+    group: 'Access control',
+    help: 'Access token of the dashboard, at least 16 characters. Prefer the environment or a file',
   },
   dashboardTokenPath: {
     flag: 'dashboard-token-file',
     type: 'text',
-    value: 'FILE',
-    help: 'file that holds the token',
+    value: 'file',
+    group: 'Access control',
+    help: 'Read --dashboard-token from a file',
   },
 } as const satisfies OptionTable
 
@@ -27,14 +29,16 @@ export const accessOptions = {
   dashboardCertPath: {
     flag: 'dashboard-cert',
     type: 'text',
-    value: 'FILE',
-    help: 'PEM certificate that browsers trust: the page is then served over HTTPS; needs --dashboard-key',
+    value: 'file',
+    group: 'Access control',
+    help: 'Serve HTTPS with this PEM certificate. Requires --dashboard-key',
   },
   dashboardKeyPath: {
     flag: 'dashboard-key',
     type: 'text',
-    value: 'FILE',
-    help: 'PEM private key of --dashboard-cert',
+    value: 'file',
+    group: 'Access control',
+    help: 'Private key of --dashboard-cert, in PEM',
   },
   ...tokenOptions,
 } as const satisfies OptionTable

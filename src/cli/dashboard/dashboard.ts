@@ -20,12 +20,24 @@ const REQUEST_BYTES_MAX = 1_024
 
 export const dashboardCommand = defineCommand({
   name: 'dashboard',
-  summary: 'a page that shows the cluster in a browser',
-  text: `
-Shows whether the cluster is healthy, the way of each block to users, load and cost.
-  drover dashboard --gateway http://127.0.0.1:8545 --feed 127.0.0.1:8650 --client ws://127.0.0.1:8546
-Other machines can open it only with TLS and a token:
-  drover dashboard --host 0.0.0.0 --dashboard-cert page.pem --dashboard-key page.key --dashboard-token-file token`,
+  description:
+    "Shows the cluster's health, load and resource use, and follows each block from the node to the gateways. Access from other machines requires TLS and a token.",
+  examples: [
+    'drover dashboard --gateway http://127.0.0.1:8545 --feed 127.0.0.1:8650',
+    'drover dashboard --host 0.0.0.0 --dashboard-token-file token \\\n    --dashboard-cert cert.pem --dashboard-key key.pem',
+  ],
+  featured: [
+    'host',
+    'port',
+    'gateway',
+    'feed',
+    'client',
+    'metrics',
+    'dashboard-cert',
+    'dashboard-key',
+    'dashboard-token-file',
+    'secret-file',
+  ],
   options: { ...dashboardOptions, ...accessOptions, ...overlayOptions, ...clusterAccess },
   limits: { ...httpLimits, ...dashboardLimits, ...gossipLimits },
   async run({ values }) {

@@ -13,9 +13,13 @@ import { fetchNextForks, fetchStatus, renderMasters, renderStatus } from './stat
 import { watchCluster, watchOptions } from './watch.ts'
 
 const options = {
-  watch: { flag: 'watch', type: 'switch', help: 'show a live view in the terminal; q quits' },
-  members: { flag: 'members', type: 'switch', help: 'list the gossip members; needs --join' },
-  json: { flag: 'json', type: 'switch', help: 'print JSON' },
+  watch: { flag: 'watch', type: 'switch', help: 'Show a live view in the terminal; press q to quit' },
+  members: {
+    flag: 'members',
+    type: 'switch',
+    help: 'List the gossip members with their health, head and load. Requires --join',
+  },
+  json: { flag: 'json', type: 'switch', help: 'Print JSON' },
   ...mastersOptions,
   ...watchOptions,
   ...memberQueryOptions,
@@ -24,12 +28,26 @@ const options = {
 
 export const statusCommand = defineCommand({
   name: 'status',
-  summary: 'what a gateway knows of its cluster',
-  text: `
---master asks masters which record of the feed each would need when it is started again: a gateway does not know it. With --snapshots and --feed it says how long new members can still join.
-  drover status --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640
-  drover status --watch
-  drover status --members --join 127.0.0.1:8600`,
+  description:
+    "Prints a gateway's view of the cluster. --master adds the feed position that each master needs to restart. --snapshots and --feed add how long new members can still join.",
+  examples: [
+    'drover status --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640',
+    'drover status --watch',
+    'drover status --members --join 127.0.0.1:8600',
+  ],
+  featured: [
+    'watch',
+    'members',
+    'json',
+    'master',
+    'gateway',
+    'dashboard',
+    'feed',
+    'join',
+    'set',
+    'snapshots',
+    'secret-file',
+  ],
   options,
   async run({ values, origins }) {
     const { dashboardUrl, clientUrl, metrics } = watchOptions

@@ -22,8 +22,9 @@ export const watchOptions = {
   dashboardUrl: {
     flag: 'dashboard',
     type: 'text',
-    value: 'URL',
-    help: 'address of a running drover dashboard, which is then shown; the other options are not needed',
+    value: 'url',
+    group: 'Cluster',
+    help: 'With --watch, read from a running dashboard instead of querying the cluster',
   },
   ...tokenOptions,
   ...clusterOptions,

@@ -38,7 +38,8 @@ const options = {
     default: '8545',
     min: 1,
     max: 65_535,
-    help: "the gateway's port; if taken, the next free one",
+    value: 'port',
+    help: 'Port of the first gateway. If it is in use, the next free one is used',
   },
   dashboardPort: {
     flag: 'dashboard-port',
@@ -46,7 +47,8 @@ const options = {
     default: '8700',
     min: 1,
     max: 65_535,
-    help: 'port of the page that shows the cluster; if taken, the next free one',
+    value: 'port',
+    help: 'Port of the dashboard. If it is in use, the next free one is used',
   },
   masters: {
     flag: 'masters',
@@ -54,21 +56,21 @@ const options = {
     default: '1',
     min: 1,
     max: 8,
-    help: 'how many masters; all follow the same client',
+    help: 'Number of masters, all following the same client',
   },
-  replicas: { flag: 'replicas', type: 'integer', default: '2', min: 1, max: 16, help: 'how many replicas' },
+  replicas: { flag: 'replicas', type: 'integer', default: '2', min: 1, max: 16, help: 'Number of replicas' },
   gateways: {
     flag: 'gateways',
     type: 'integer',
     default: '1',
     min: 1,
     max: 8,
-    help: 'how many gateways; they show one head, on the next free ports',
+    help: 'Number of gateways, which share one head',
   },
   trie: {
     flag: 'trie',
     type: 'switch',
-    help: 'masters and replicas keep a state trie: every block is proven by its state root, and replicas answer eth_getProof and eth_simulateV1',
+    help: 'Keep state tries: verify every state root, and serve eth_getProof and eth_simulateV1 from replicas',
   },
   blockTimeMs: {
     flag: 'block-time',
@@ -76,33 +78,36 @@ const options = {
     default: '1s',
     min: 50,
     max: 60_000,
-    help: "anvil's time between blocks",
+    help: 'Block time of anvil',
   },
   dataPath: {
     flag: 'datadir',
     type: 'text',
-    value: 'DIR',
-    help: 'keep all data here and continue with it next time (default: a temporary folder, removed at the end)',
+    value: 'dir',
+    help: 'Data directory, kept between runs (default: a temporary directory)',
   },
   clientUrl: {
     flag: 'client',
     type: 'text',
-    value: 'URL',
     secret: 'url',
-    help: 'follow this execution client (ipc:PATH, ws://… or http://…) instead of anvil',
+    value: 'url',
+    group: 'Execution client',
+    help: 'Follow this execution client instead of anvil: ipc:PATH, ws:// or http://',
   },
   genesisPath: {
     flag: 'genesis',
     type: 'text',
-    value: 'FILE',
-    help: "genesis of the client's chain, in geth's format: its blocks are executed from the first one on. Without it the cluster begins at a recent block of the client",
+    value: 'file',
+    group: 'Execution client',
+    help: "geth-format genesis file, to execute the client's chain from block 0. Without it, the cluster starts at a recent block",
   },
   state: {
     flag: 'state',
     type: 'choice',
     choices: ['sync', 'on-demand'],
     default: 'sync',
-    help: 'beside a running node: each replica gets a copy of its whole state in the background, or replicas only ask it for what users read',
+    group: 'Execution client',
+    help: "How replicas get the client's state: sync downloads all of it in the background; on-demand fetches only what callers read",
   },
   ...olderOptions,
   syncDutyCyclePercent: copyOptions.syncDutyCyclePercent,
@@ -122,13 +127,27 @@ type DevOptions = OptionValues<typeof options>
 
 export const devCommand = defineCommand({
   name: 'dev',
-  summary:
-    'a whole cluster on this machine: anvil, feed host, master, replicas, gateway, and a page that shows them',
-  text: `
-Starts each role as a process of its own and keeps them running until ctrl-C, which leaves nothing behind. With anvil it also sends a little traffic: a few transfers in each block, and 20 reads a second.
-  drover dev --masters 2 --replicas 3 --block-time 250ms
-  drover dev --client ipc:/path/to/geth.ipc
-  drover dev --client ws://127.0.0.1:8546 --genesis genesis.json --datadir ./cluster`,
+  description:
+    'Starts anvil, a feed host, masters, replicas, gateways and a dashboard as separate processes, and stops them all on Ctrl-C. With anvil, it also generates a few transfers per block and 20 reads per second.',
+  examples: [
+    'drover dev',
+    'drover dev --masters 2 --replicas 3 --block-time 250ms',
+    'drover dev --client ipc:/path/to/geth.ipc --datadir ./cluster',
+  ],
+  featured: [
+    'port',
+    'dashboard-port',
+    'masters',
+    'replicas',
+    'gateways',
+    'block-time',
+    'datadir',
+    'trie',
+    'json',
+    'client',
+    'genesis',
+    'state',
+  ],
   options,
   async run({ values }) {
     const log = loggerFor('dev', values)

@@ -1,16 +1,16 @@
 /** How a feed is named on the command line of the commands that read one. */
 import type { OptionTable } from '#lib/options.ts'
 
-export const FEED_FORMS = 'host:port or unix:PATH of a feed host, or kafka://HOST:PORT[,HOST:PORT]/CLUSTER'
+export const FEED_FORMS = 'Feed address: host:port, unix:PATH or kafka://BROKERS/CLUSTER'
 
-export const feedAddress = { type: 'text', required: true, value: 'ADDRESS' } as const
+export const feedAddress = { type: 'text', required: true, value: 'address' } as const
 
 export const feedChainId = {
   flag: 'chain-id',
   type: 'integer',
   min: 1,
-  value: 'N',
-  help: 'chain id, needed for a feed on Kafka',
+  value: 'n',
+  help: 'Chain ID, required for a Kafka feed',
 } as const
 
 /** `--feed` and `--chain-id`. */

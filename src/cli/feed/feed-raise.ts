@@ -21,22 +21,21 @@ const options = {
   gateways: {
     flag: 'gateway',
     type: 'list',
-    value: 'URL,URL',
-    help: 'gateways that know the replicas and masters of the feed',
+    value: 'url,...',
+    help: 'Gateways to query for the versions of replicas and masters',
   },
   override: {
     flag: 'force',
     type: 'switch',
-    help: 'raise the schema without asking: a process that cannot read it ends until you upgrade it',
+    help: 'Skip the version check. A process that cannot read the new schema exits until it is upgraded',
   },
 } as const satisfies OptionTable
 
 export const feedRaiseCommand = defineCommand({
   name: 'feed upgrade',
-  summary: 'lets masters write the newest schema of this release',
-  text: `
-Run it after an upgrade of the whole cluster. It refuses while a gateway knows a replica or master that cannot read the new schema.
-  drover feed upgrade --feed 127.0.0.1:8650 --gateway http://127.0.0.1:8545`,
+  description:
+    'Run this after upgrading the whole cluster. Fails if a gateway knows of a replica or master that cannot read the new schema.',
+  examples: ['drover feed upgrade --feed 127.0.0.1:8650 --gateway http://127.0.0.1:8545'],
   options: { ...options, ...feedOptions },
   async run({ values }) {
     installCommittedCore() // hashes of the handshake

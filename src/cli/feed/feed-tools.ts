@@ -12,26 +12,25 @@ import type { FeedRecord } from '#feed/records/records.ts'
 import { checkFrame } from '#feed/codec/frame-check.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { defineCommand } from '#cli/shared/command.ts'
-import { FEED_FORMS, feedAddress, feedChainId, oneFeedOptions } from './address.ts'
+import { feedAddress, feedChainId, oneFeedOptions } from './address.ts'
 import { readAll } from './read-all.ts'
 
 const copyOptions = {
-  from: { ...feedAddress, flag: 'from', help: `the source: ${FEED_FORMS}` },
-  to: {
+  from: {
     ...feedAddress,
-    flag: 'to',
-    help: 'the target, which is empty or has the beginning of the source: the same forms',
+    flag: 'from',
+    help: 'Source feed: host:port, unix:PATH or kafka://BROKERS/CLUSTER',
   },
+  to: { ...feedAddress, flag: 'to', help: 'Target feed, which must be empty or hold a prefix of the source' },
   chainId: feedChainId,
-  follow: { flag: 'follow', type: 'switch', help: 'continue with new records until stopped' },
+  follow: { flag: 'follow', type: 'switch', help: 'Keep copying new records until stopped' },
 } as const satisfies OptionTable
 
 export const feedVerifyCommand = defineCommand({
   name: 'feed verify',
-  summary: 'checks every record of a feed, and every frame against its header',
-  text: `
-Computes the digests, roots and state changes of every block again, and stops at the first wrong record.
-  drover feed verify --feed 127.0.0.1:8650`,
+  description:
+    'Recomputes the digests, roots and state changes of every block, and stops at the first invalid record.',
+  examples: ['drover feed verify --feed 127.0.0.1:8650'],
   options: { ...oneFeedOptions, ...feedOptions },
   async run({ values }) {
     installCommittedCore()
@@ -55,10 +54,11 @@ Computes the digests, roots and state changes of every block again, and stops at
 
 export const feedCopyCommand = defineCommand({
   name: 'feed copy',
-  summary: 'puts one feed onto another, or mirrors it',
-  text: `
-Copies from a feed host to Kafka or back. The copy has the same records at the same positions. A stopped copy continues with the same command. No other process may write to the target.
-  drover feed copy --from 127.0.0.1:8650 --to kafka://127.0.0.1:9092/mainnet --chain-id 1`,
+  description:
+    'Copies records between feed hosts and Kafka, preserving their positions. Run the same command again to resume. No other process may write to the target.',
+  examples: [
+    'drover feed copy --from 127.0.0.1:8650 --chain-id 1 \\\n    --to kafka://127.0.0.1:9092/mainnet',
+  ],
   options: { ...copyOptions, ...feedOptions },
   async run({ values }) {
     installCommittedCore() // hashes of the handshake

@@ -20,46 +20,46 @@ const options = {
     type: 'integer',
     required: true,
     min: 0,
-    value: 'POSITION',
-    help: 'drop records below this position; an embedded feed drops only whole segments',
+    value: 'position',
+    help: 'Delete the records before this position. An embedded feed deletes only whole segments',
   },
   gateways: {
     flag: 'gateway',
     type: 'list',
-    value: 'URL,URL',
-    help: 'gateways that know the positions of the replicas',
+    value: 'url,...',
+    help: 'Gateways to query for the feed positions of replicas',
   },
   ...mastersOptions,
   retired: {
     flag: 'retired',
     type: 'list',
-    value: 'NAME,NAME',
-    help: 'former masters that will not be started again; the others stay protected',
+    value: 'name,...',
+    help: 'Masters that will never restart, and whose positions can be ignored',
   },
   acceptHistoryLoss: {
     flag: 'accept-history-loss',
     type: 'switch',
-    help: 'confirms that new masters and replicas cannot start from this feed without a snapshot',
+    help: 'Confirm that new masters and replicas will need a snapshot to start',
   },
   ignoreReplicas: {
     flag: 'ignore-replicas',
     type: 'switch',
-    help: 'trim even if a replica still needs the records, or its position is unknown; such a replica is lost',
+    help: 'Trim even if a replica needs the records or its position is unknown. That replica cannot resume',
   },
   ignoreMasters: {
     flag: 'ignore-masters',
     type: 'switch',
-    help: 'trim even if a master needs the records at its next start, or its position is unknown; such a master is lost',
+    help: 'Trim even if a master needs the records or its position is unknown. That master cannot restart',
   },
 } as const satisfies OptionTable
 
 export const feedTrimCommand = defineCommand({
   name: 'feed trim',
-  summary: 'drops the oldest records of a feed',
-  text: `
-Refuses while a replica of the gateways or a named master still needs the records, and while one of them is away.
-  drover feed trim --feed 127.0.0.1:8650 --trim-secret-file trim.secret --before 100000 \\
-    --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640 --accept-history-loss`,
+  description:
+    'Fails if a replica or master still needs the records, or if one of them is unreachable. To trim on a schedule, use `drover snapshot retain`.',
+  examples: [
+    'drover feed trim --feed 127.0.0.1:8650 --before 100000 \\\n    --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640 \\\n    --trim-secret-file trim.secret --accept-history-loss',
+  ],
   options: { ...options, ...trimSecretOptions, ...feedOptions },
   async run({ values }) {
     const { before } = values

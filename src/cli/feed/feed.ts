@@ -33,10 +33,24 @@ import { summarizeFeed } from './summary.ts'
 
 export const feedServeCommand = defineCommand({
   name: 'feed serve',
-  summary: 'hosts the embedded feed',
-  text: `
-Masters append to the feed and replicas read it through this process. To listen for other machines it needs a secret.
-  drover feed serve --datadir ./feed --listen 0.0.0.0:8650 --secret-file cluster.secret`,
+  description:
+    'Stores the feed on disk and serves it to masters and replicas, as an alternative to Kafka. A non-loopback address requires a secret.',
+  examples: [
+    'drover feed serve --datadir ./feed',
+    'drover feed serve --datadir ./feed --listen 0.0.0.0:8650 \\\n    --secret-file cluster.secret',
+  ],
+  featured: [
+    'datadir',
+    'listen',
+    'join',
+    'gossip-listen',
+    'metrics-port',
+    'retention-size',
+    'retention-time',
+    'accept-history-loss',
+    'secret-file',
+    'trim-secret-file',
+  ],
   options: {
     ...feedHostOptions,
     ...overlayOptions,
@@ -94,24 +108,35 @@ const inspectOptions = {
   from: {
     flag: 'from',
     type: 'integer',
-    value: 'POSITION',
-    help: 'first position to show (default: the last --limit records)',
+    value: 'position',
+    help: 'First position to print (default: the last --limit records)',
   },
-  limit: { flag: 'limit', type: 'integer', default: '50', min: 1, max: 100_000, help: 'how many records' },
-  follow: { flag: 'follow', type: 'switch', help: 'continue with new records' },
-  summary: { flag: 'summary', type: 'switch', help: 'print a summary of the feed instead of its records' },
-  quick: { flag: 'quick', type: 'switch', help: 'with --summary, read only the first record' },
+  limit: {
+    flag: 'limit',
+    type: 'integer',
+    default: '50',
+    min: 1,
+    max: 100_000,
+    help: 'Number of records to print',
+  },
+  follow: { flag: 'follow', type: 'switch', help: 'Keep printing new records' },
+  summary: {
+    flag: 'summary',
+    type: 'switch',
+    help: "Print the feed's range, size, generation, blocks and record counts. Reads the entire feed",
+  },
+  quick: { flag: 'quick', type: 'switch', help: 'With --summary, read only the first record' },
 } as const satisfies OptionTable
 
 const READ_BYTES = 1_000_000
 
 export const feedInspectCommand = defineCommand({
   name: 'feed inspect',
-  summary: 'shows the records of a feed',
-  text: `
-Prints a line for each record: its position, its producer and its content.
-  drover feed inspect --feed 127.0.0.1:8650 --limit 20 --follow
-  drover feed inspect --feed 127.0.0.1:8650 --summary`,
+  description: 'Prints one line per record, with its position, producer and content.',
+  examples: [
+    'drover feed inspect --feed 127.0.0.1:8650 --limit 20 --follow',
+    'drover feed inspect --feed 127.0.0.1:8650 --summary',
+  ],
   options: { ...inspectOptions, ...feedOptions },
   async run({ values, origins }) {
     rejectFlagsWithout('--summary', values.summary, { options: { quick: inspectOptions.quick }, origins })

@@ -14,24 +14,24 @@ const options = {
     type: 'integer',
     required: true,
     min: 1,
-    value: 'N',
-    help: 'number of the first block that may be wrong',
+    value: 'block',
+    help: 'First block that may be wrong',
   },
   masterUrl: {
     flag: 'master',
     type: 'text',
     default: 'http://127.0.0.1:8640',
-    value: 'URL',
-    help: 'HTTP address of a master that stays',
+    value: 'url',
+    help: 'HTTP address of a healthy master',
   },
 } as const satisfies OptionTable
 
 export const fenceCommand = defineCommand({
   name: 'fence',
-  summary: 'shuts a wrong master out, and replaces its blocks',
-  text: `
-The named master ends, and its id never counts again. The other masters derive all blocks from --from on again, and replicas replace them in one switch.
-  drover fence m1 --from 5166 --master http://127.0.0.1:8640`,
+  description:
+    'The fenced master exits, and its ID is ignored from then on. The other masters derive the blocks again starting at --from, and replicas replace them atomically.',
+  operands: '<master-id>',
+  examples: ['drover fence m1 --from 5166 --master http://127.0.0.1:8640'],
   options: { ...options, ...secretOptions },
   async run({ values, operands }) {
     const [master, ...more] = operands

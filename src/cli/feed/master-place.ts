@@ -12,8 +12,8 @@ export const mastersOptions = {
   masters: {
     flag: 'master',
     type: 'list',
-    value: 'URL,URL',
-    help: 'HTTP addresses of all masters, which know their own positions',
+    value: 'url,...',
+    help: 'HTTP addresses of all masters, to query their feed positions',
   },
 } as const satisfies OptionTable
 

@@ -42,14 +42,29 @@ const COMPRESSION_NICE = 10
 
 export const gatewayCommand = defineCommand({
   name: 'gateway',
-  summary: 'one endpoint before all replicas, whose head never goes backwards',
-  text: `
-Asks the replicas that hold the served head, and passes to masters the calls that only an execution client can answer.
-  drover gateway --replicas 127.0.0.1:8556,127.0.0.1:8566 --masters 127.0.0.1:8641 --port 8545
-In an overlay it finds them by itself.
-  drover gateway --join 127.0.0.1:8600
-Gateways with one control store show one head (docs/gateways.md).
-  drover gateway --join 127.0.0.1:8600 --control 127.0.0.1:8670`,
+  description:
+    'Balances requests over the replicas that have the served head, and forwards to masters what only an execution client can serve. Gateways with the same control store share one head (docs/gateways.md).',
+  examples: [
+    'drover gateway --join 127.0.0.1:8600',
+    'drover gateway --replicas 127.0.0.1:8556 --masters 127.0.0.1:8641',
+    'drover gateway --join 127.0.0.1:8600 --control 127.0.0.1:8670',
+  ],
+  featured: [
+    'id',
+    'join',
+    'replicas',
+    'masters',
+    'secret-file',
+    'host',
+    'port',
+    'https-cert',
+    'https-key',
+    'upstreams',
+    'keys',
+    'admin-port',
+    'control',
+    'group',
+  ],
   options: {
     ...{ ...gatewayOptions, ...routeOptions, ...edgeOptions },
     ...{ ...traceOptions, ...secretOptions, ...tlsOptions, ...logOptions },

@@ -22,29 +22,50 @@ const options = {
   rate: {
     flag: 'rate',
     type: 'text',
-    value: 'N',
-    help: 'cost units a second at each gateway; `unset` removes this or another term',
+    value: 'n',
+    help: 'Rate limit in cost units per second, at each gateway. `unset` clears this or another limit',
   },
   burst: {
     flag: 'burst',
     type: 'text',
-    value: 'N',
-    help: 'units that can be saved up (default: twice the rate)',
+    value: 'n',
+    help: 'Burst size in cost units (default: twice the rate)',
   },
-  allow: { flag: 'allow', type: 'list', value: 'METHOD,…', help: 'the only methods; eth_* names many' },
-  deny: { flag: 'deny', type: 'list', value: 'METHOD,…', help: 'methods that are refused in any case' },
-  sockets: { flag: 'sockets', type: 'text', value: 'N', help: 'open WebSockets at each gateway' },
+  allow: {
+    flag: 'allow',
+    type: 'list',
+    value: 'method,...',
+    help: 'Allow only these methods. Wildcards such as eth_* are accepted',
+  },
+  deny: {
+    flag: 'deny',
+    type: 'list',
+    value: 'method,...',
+    help: 'Reject these methods, even if --allow lists them',
+  },
+  sockets: {
+    flag: 'sockets',
+    type: 'text',
+    value: 'n',
+    help: 'Maximum number of WebSocket connections at each gateway',
+  },
   lane: {
     flag: 'lane',
     type: 'choice',
     choices: ['public', 'private'],
-    help: 'private: all its transactions go to the private relays',
+    help: 'With private, all transactions of the key go to the private relays',
   },
 } as const satisfies OptionTable
 
 export const apiKeyCommand = clientCommand({
   name: 'key',
-  summary: 'the table of API keys; a new key is printed once',
+  description:
+    'Lists, adds, changes and removes the API keys in the control store, which gateways with `--keys control` enforce. A new key is printed only once.',
+  examples: [
+    'drover key',
+    "drover key add shop --rate 1000 --deny 'debug_*,trace_*'",
+    'drover key set shop --rate unset',
+  ],
   forms: ['', 'add NAME', 'set NAME', 'remove NAME'],
   options,
   async run(control, [verb, name = ''], values) {

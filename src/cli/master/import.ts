@@ -34,40 +34,40 @@ const importOptions = {
   id: {
     ...masterOptions.id,
     default: 'import',
-    help: 'name under which the file is published, unique in its cluster',
+    help: 'Master name under which blocks are published, unique in the cluster',
   },
   genesisPath: {
     flag: 'genesis',
     type: 'text',
     required: true,
-    value: 'FILE',
-    help: "the chain's genesis.json in geth's format",
+    value: 'file',
+    help: 'geth-format genesis file',
   },
   dataPath: {
     flag: 'datadir',
     type: 'text',
-    value: 'DIR',
-    help: 'the store for executing the blocks (default: FILE.store); a killed import continues there',
+    value: 'dir',
+    help: 'Data directory, from which an interrupted import resumes (default: <file>.store)',
   },
   feed: {
     flag: 'feed',
     type: 'text',
-    value: 'ADDRESS',
-    help: 'host:port or unix:PATH of a feed host, or kafka://HOST:PORT[,HOST:PORT]/CLUSTER, where the blocks are published (default: they are only executed)',
+    value: 'address',
+    help: 'Also publish the blocks to this feed: host:port, unix:PATH or kafka://BROKERS/CLUSTER',
   },
   cluster: masterOptions.cluster,
   controlGeneration: {
     flag: 'generation',
     type: 'integer',
     min: 1,
-    value: 'N',
-    help: 'the number that a new feed gets (default: that in an address on Kafka, or 1)',
+    value: 'n',
+    help: 'Generation number of a new feed (default: the one in a Kafka address, or 1)',
   },
   trie: {
     flag: 'trie',
     type: 'switch',
     default: 'true',
-    help: 'prove every state root; --trie=false is faster, and stops before blocks older than Byzantium',
+    help: 'Verify every state root. --no-trie is faster, but cannot import blocks older than Byzantium',
   },
   senderThreads: {
     flag: 'sender-threads',
@@ -75,21 +75,17 @@ const importOptions = {
     default: String(Math.min(availableParallelism(), 8)),
     min: 1,
     max: 64,
-    help: 'threads that recover the senders of transactions',
+    help: 'Number of threads that recover transaction senders',
   },
-  stay: {
-    flag: 'keep-running',
-    type: 'switch',
-    help: 'after publishing, stay as a master of the cluster',
-  },
+  stay: { flag: 'keep-running', type: 'switch', help: 'Keep running as a master after the import' },
 } as const satisfies OptionTable
 
 export const importCommand = defineCommand({
   name: 'import',
-  summary: 'executes and proves a chain file, into a store and onto a feed',
-  text: `
-Reads blocks as RLP, as execution clients export them. Every block is executed and compared with its header, including the state root.
-  drover import chain.rlp --genesis genesis.json --feed 127.0.0.1:8650 --datadir ./import`,
+  description:
+    'Reads RLP-encoded blocks, as `geth export` writes them. Each block is executed and checked against its header, including the state root.',
+  operands: '<file>',
+  examples: ['drover import chain.rlp --genesis genesis.json --feed 127.0.0.1:8650'],
   options: { ...importOptions, ...feedOptions, ...logOptions },
   limits: { ...kafkaLimits, ...masterLimits, ...storeLimits },
   async run({ values, operands }) {

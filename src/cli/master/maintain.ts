@@ -15,21 +15,21 @@ const options = {
     flag: 'master',
     type: 'text',
     default: 'http://127.0.0.1:8640',
-    value: 'URL',
-    help: "HTTP port of the client's master",
+    value: 'url',
+    help: "HTTP address of the execution client's master",
   },
   reason: {
     flag: 'reason',
     type: 'text',
-    value: 'TEXT',
-    help: 'reason for the logs of the others (default: the command)',
+    value: 'text',
+    help: 'Reason to record in the logs of the other masters (default: the command)',
   },
   others: {
     flag: 'min-other-clients',
     type: 'integer',
     min: 0,
     max: 64,
-    help: 'number of other clients that must serve at the head (default: --master-quorum of the feed, usually 1)',
+    help: "Number of other clients that must be at the head (default: the feed's --master-quorum)",
   },
   waitMs: {
     flag: 'wait',
@@ -37,7 +37,7 @@ const options = {
     default: '0s',
     min: 0,
     max: 86_400_000,
-    help: 'how long to retry after a refusal',
+    help: 'How long to keep retrying if the lease is denied',
   },
   alarmAfterMs: {
     flag: 'alert-after',
@@ -45,20 +45,20 @@ const options = {
     default: '1h',
     min: 1_000,
     max: 604_800_000,
-    help: 'time after which masters raise an alarm; the lease continues',
+    help: 'Raise an alert if the maintenance takes longer than this. The lease stays open',
   },
   override: {
     flag: 'force',
     type: 'switch',
-    help: 'stall the client even if no other one serves; users may see an old head',
+    help: 'Proceed even if no other client is available. Callers may see a stale head',
   },
   release: {
     flag: 'release',
     type: 'text',
-    value: 'LEASE',
-    help: 'end a lease whose command is gone; --status shows the leases',
+    value: 'lease',
+    help: 'Release a lease whose command is no longer running',
   },
-  status: { flag: 'status', type: 'switch', help: 'show the open leases and the state of each client' },
+  status: { flag: 'status', type: 'switch', help: 'Show the open leases and the state of each client' },
 } as const satisfies OptionTable
 
 const AGAIN_MS = 1_000
@@ -81,10 +81,13 @@ interface Refused {
 
 export const maintainCommand = defineCommand({
   name: 'maintain',
-  summary: 'runs a command that stalls an execution client, while another one serves',
-  text: `
-Asks for a lease, runs the command, waits until the client serves again, and returns the command's exit code. The lease is granted if no other client is under maintenance and another one serves at the head. Otherwise the reason is printed, and the exit code is 75.
-  drover maintain --master http://127.0.0.1:8640 --wait 10m -- systemctl restart geth`,
+  description:
+    "Acquires a maintenance lease, runs the command, waits for the client to serve again, and exits with the command's exit code. The lease requires that another client is at the head and none is under maintenance. If it is denied, the exit code is 75.",
+  operands: '[-- <command>]',
+  examples: [
+    'drover maintain --wait 10m -- systemctl restart geth',
+    'drover maintain --master http://127.0.0.1:8640 --status',
+  ],
   options: { ...options, ...secretOptions },
   async run({ values, operands }) {
     installCommittedCore() // hashes of the proof

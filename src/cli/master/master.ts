@@ -53,12 +53,25 @@ const EXECUTOR_REGION = 1
 
 export const masterCommand = defineCommand({
   name: 'master',
-  summary: 'stands beside an execution client and publishes its blocks to the feed',
-  text: `
-Executes the new blocks of the client's chain, publishes what is proven, and passes on what only the client knows.
-  drover master --id m1 --client ipc:/var/lib/geth/geth.ipc --feed 127.0.0.1:8650 --datadir ./m1
-With --genesis the feed begins at the chain's first block.
-  drover master --id m1 --client ws://127.0.0.1:8546 --genesis genesis.json --feed 127.0.0.1:8650 --datadir ./m1`,
+  description:
+    'Re-executes each block of an unmodified execution client, verifies the result against the header, and publishes the block with its state changes to the feed. Also forwards the requests that only the client can serve.',
+  examples: [
+    'drover master --id m1 --client ipc:/var/lib/geth/geth.ipc \\\n    --feed 127.0.0.1:8650 --datadir ./m1',
+    'drover master --id m1 --client ws://127.0.0.1:8546 --genesis genesis.json \\\n    --feed 127.0.0.1:8650 --datadir ./m1',
+  ],
+  featured: [
+    'id',
+    'feed',
+    'join',
+    'gossip-listen',
+    'link',
+    'client',
+    'datadir',
+    'genesis',
+    'host',
+    'port',
+    'secret-file',
+  ],
   options: {
     ...masterOptions,
     ...masterSnapshotOptions,

@@ -29,17 +29,16 @@ const options = {
     flag: 'datadir',
     type: 'text',
     required: true,
-    value: 'DIR',
-    help: 'the folder of a master, a replica or an import that does not run',
+    value: 'dir',
+    help: 'Data directory of a stopped master, replica or import',
   },
 } as const satisfies OptionTable
 
 export const checkCommand = defineCommand({
   name: 'check',
-  summary: 'recomputes the state root of a store from its flat state',
-  text: `
-Merges the newest blocks into the tables of the state, and reads every account and slot once. If the store has a state trie, both are compared, and the first different key is named. Otherwise a temporary trie is made. Beside a running node the replica needs a whole copy of the state.
-  drover check --datadir ./r1`,
+  description:
+    'Flushes the diff layers, then reads every account and storage slot. If the store has a state trie, reports the first key at which the two differ; otherwise builds a temporary trie. The store must hold the full state.',
+  examples: ['drover check --datadir ./r1'],
   options,
   async run({ values }) {
     installCommittedCore()

@@ -8,22 +8,21 @@ const options = {
     flag: 'datadir',
     type: 'text',
     required: true,
-    value: 'DIR',
-    help: 'the folder that the replica was started with',
+    value: 'dir',
+    help: 'Data directory of the running replica',
   },
   threadsOnly: {
     flag: 'threads-only',
     type: 'switch',
-    help: 'replace the answer threads one after the other; the replica continues',
+    help: 'Restart the RPC threads one at a time, and keep the replica running',
   },
 } as const satisfies OptionTable
 
 export const drainCommand = defineCommand({
   name: 'drain',
-  summary: 'ends a replica of this machine without a failed request',
-  text: `
-The replica tells gateways and load balancers (/ready is 503), answers its open requests and ends. The command returns after that.
-  drover drain --datadir ./r1`,
+  description:
+    'The replica reports to gateways and load balancers that it is not ready, finishes its open requests, and exits. Run this on the same machine; it returns when the replica has stopped.',
+  examples: ['drover drain --datadir ./r1'],
   options,
   async run({ values }) {
     await sendOrder(values.dataPath, values.threadsOnly ? 'renew' : 'drain')

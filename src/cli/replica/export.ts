@@ -22,18 +22,18 @@ const options = {
     flag: 'datadir',
     type: 'text',
     required: true,
-    value: 'DIR',
-    help: 'the folder of a master, a replica or an import; it may be running',
+    value: 'dir',
+    help: 'Data directory of a master, replica or import, which may be running',
   },
-  to: { flag: 'to', type: 'integer', value: 'BLOCK', help: 'the last block (default: the head)' },
+  to: { flag: 'to', type: 'integer', value: 'block', help: 'Last block to export (default: the head)' },
 } as const satisfies OptionTable
 
 export const exportCommand = defineCommand({
   name: 'export',
-  summary: 'writes the blocks of a store to a chain file',
-  text: `
-Writes the blocks as RLP, without the genesis block, as drover import and execution clients read them. If the file exists, the export continues after its last block.
-  drover export chain.rlp --datadir ./r1`,
+  description:
+    'Writes RLP-encoded blocks without the genesis block, for `drover import` or `geth import`. If the file exists, the export resumes after its last block.',
+  operands: '<file>',
+  examples: ['drover export chain.rlp --datadir ./r1'],
   options,
   async run({ values, operands }) {
     const [path, ...more] = operands

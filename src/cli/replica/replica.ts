@@ -45,12 +45,28 @@ const HELPERS_NICE = 10
 
 export const replicaCommand = defineCommand({
   name: 'replica',
-  summary: 'applies the feed to a store and answers JSON-RPC',
-  text: `
-Follows a feed from where its store stands and answers at one exact block.
-  drover replica --id r1 --genesis genesis.json --feed 127.0.0.1:8650 --datadir ./r1 --port 8555 --link 127.0.0.1:8556
-In an overlay it needs one address of any member, and gateways find it.
-  drover replica --id r2 --join 127.0.0.1:8600 --datadir ./r2 --port 8565 --link 127.0.0.1:8566`,
+  description:
+    'Applies the feed to a local store and serves JSON-RPC from it. With --join, the replica discovers the feed and the masters, and gateways discover the replica.',
+  examples: [
+    'drover replica --id r1 --join 127.0.0.1:8600 --datadir ./r1',
+    'drover replica --id r2 --feed 127.0.0.1:8650 --genesis genesis.json \\\n    --datadir ./r2 --port 8565 --link 127.0.0.1:8566',
+  ],
+  featured: [
+    'id',
+    'join',
+    'feed',
+    'link',
+    'secret-file',
+    'datadir',
+    'state-history',
+    'block-history',
+    'snapshots',
+    'state-sync',
+    'host',
+    'port',
+    'rpc-threads',
+    'rpc-gas-cap',
+  ],
   options: {
     ...replicaOptions,
     ...overlayOptions,

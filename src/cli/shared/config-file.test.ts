@@ -14,6 +14,6 @@ test('the error for a file that is not JSON names the place if it is known, and 
   ] as const) {
     writeFileSync(path, text)
     const message = `the config file ${path} cannot be read as JSON${place}`
-    assert.throws(() => readConfigFile(['--config', path], {}), { message })
+    assert.throws(() => readConfigFile(path), { message })
   }
 })

@@ -5,28 +5,8 @@
 import { readFileSync } from 'node:fs'
 import { Fault, messageOf } from '#lib/fault.ts'
 
-/**
- * Removes `--config FILE` from the arguments and reads the file; without the flag it reads the file in
- * DROVER_CONFIG.
- * @throws Fault options/config-file
- */
-export function readConfigFile(
-  args: readonly string[],
-  environment: Readonly<Record<string, string | undefined>>,
-): { readonly args: readonly string[]; readonly file?: Readonly<Record<string, unknown>> } {
-  const own = args.slice(0, args.includes('--') ? args.indexOf('--') : args.length)
-  const at = own.findIndex((word) => word === '--config' || word.startsWith('--config='))
-  const inline = args[at]?.startsWith('--config=') ? args[at].slice('--config='.length) : undefined
-  const path = at >= 0 ? (inline ?? args[at + 1]) : environment['DROVER_CONFIG']
-  const rest = at < 0 ? args : args.toSpliced(at, inline === undefined ? 2 : 1)
-  if (path === undefined) {
-    if (at >= 0) throw new Fault('options/config-file', '--config needs the path of a JSON file')
-    return { args: rest }
-  }
-  return { args: rest, file: parse(path) }
-}
-
-function parse(path: string): Record<string, unknown> {
+/** Parses the file that `--config` or DROVER_CONFIG names. @throws Fault options/config-file */
+export function readConfigFile(path: string): Record<string, unknown> {
   let parsed: unknown
   try {
     parsed = JSON.parse(readFileSync(path, 'utf8'))

@@ -10,14 +10,18 @@ export const logOptions = {
     type: 'choice',
     choices: ['debug', 'info', 'warn', 'error'],
     default: 'info',
-    help: 'lowest level that is logged',
+    value: 'level',
+    group: 'Logging',
+    help: 'Log level: debug, info, warn or error',
   },
   logFormat: {
     flag: 'log-format',
     type: 'choice',
     choices: ['auto', 'text', 'json'],
     default: 'auto',
-    help: 'auto: readable text on a terminal, JSON lines elsewhere',
+    value: 'format',
+    group: 'Logging',
+    help: 'Log format: text, json, or auto for text on a terminal and JSON elsewhere',
   },
 } as const satisfies OptionTable
 

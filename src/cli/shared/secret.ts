@@ -11,11 +11,18 @@ export const secretOptions = {
   secret: {
     flag: 'secret',
     type: 'text',
-    value: 'TEXT',
     secret: 'value',
-    help: 'shared secret of all processes of the cluster, at least 16 characters; better in the environment or a file, because other users can read command lines',
+    value: 'secret',
+    group: 'Security',
+    help: 'Secret shared by all members, at least 16 characters. Prefer the environment or a file, because other users can read command lines',
   },
-  secretPath: { flag: 'secret-file', type: 'text', value: 'FILE', help: 'file that holds the shared secret' },
+  secretPath: {
+    flag: 'secret-file',
+    type: 'text',
+    value: 'file',
+    group: 'Security',
+    help: 'File with the secret shared by all members',
+  },
 } as const satisfies OptionTable
 
 /** Of a feed host, and of an operator that trims. */
@@ -23,15 +30,17 @@ export const trimSecretOptions = {
   trimSecret: {
     flag: 'trim-secret',
     type: 'text',
-    value: 'TEXT',
     secret: 'value',
-    help: 'secret of operators that may trim an embedded feed, at least 16 characters; without it no process may',
+    value: 'secret',
+    group: 'Security',
+    help: 'Secret that authorizes trimming an embedded feed, at least 16 characters. Without it, trimming is disabled',
   },
   trimSecretPath: {
     flag: 'trim-secret-file',
     type: 'text',
-    value: 'FILE',
-    help: 'file that holds the secret to trim',
+    value: 'file',
+    group: 'Security',
+    help: 'Read --trim-secret from a file',
   },
 } as const satisfies OptionTable
 

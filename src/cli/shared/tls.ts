@@ -14,15 +14,23 @@ export const tlsOptions = {
   tlsCertPath: {
     flag: 'tls-cert',
     type: 'text',
-    value: 'FILE',
-    help: 'PEM certificate of this process, for TLS between the processes of the cluster; needs --tls-key and --tls-ca',
+    value: 'file',
+    group: 'Security',
+    help: 'Certificate for mutual TLS between members, in PEM. Requires --tls-key and --tls-ca',
   },
-  tlsKeyPath: { flag: 'tls-key', type: 'text', value: 'FILE', help: 'PEM private key of --tls-cert' },
+  tlsKeyPath: {
+    flag: 'tls-key',
+    type: 'text',
+    value: 'file',
+    group: 'Security',
+    help: 'Private key of --tls-cert, in PEM',
+  },
   tlsCaPath: {
     flag: 'tls-ca',
     type: 'text',
-    value: 'FILE',
-    help: "PEM certificate of the cluster's own CA, which signs the certificates of its processes and no other",
+    value: 'file',
+    group: 'Security',
+    help: "Certificate of the cluster's CA, in PEM. This CA must sign only the certificates of members",
   },
 } as const satisfies OptionTable
 

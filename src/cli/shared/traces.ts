@@ -8,15 +8,17 @@ export const traceOptions = {
   otlpEndpoint: {
     flag: 'otlp-endpoint',
     type: 'text',
-    value: 'URL',
     secret: 'url',
-    help: 'send traces of requests to this OpenTelemetry collector (OTLP over HTTP), for example http://127.0.0.1:4318/v1/traces',
+    value: 'url',
+    group: 'Telemetry',
+    help: 'Export request traces to this OTLP/HTTP endpoint, such as http://127.0.0.1:4318/v1/traces',
   },
   otlpSampleRatio: {
     flag: 'otlp-sample-ratio',
     type: 'ratio',
     default: '1',
-    help: 'fraction of requests to trace. A request with a traceparent header follows that header',
+    group: 'Telemetry',
+    help: 'Fraction of requests to trace. Requests with a traceparent header follow its sampling decision',
   },
 } as const satisfies OptionTable
 

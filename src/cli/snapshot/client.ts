@@ -19,26 +19,32 @@ const ANSWER_MS = 10_000
 
 export const clientCommand = defineCommand({
   name: 'snapshot client',
-  summary: "copies an execution client's folder after a clean stop",
-  text: `
-Stops the client, copies its folder without its keys, starts it again, and verifies the copy. Run it under a lease, so that another client serves meanwhile.
-  drover maintain --master http://127.0.0.1:8640 -- drover snapshot client --snapshots ./snapshots \\
-    --client-datadir /var/lib/geth --client-stop 'systemctl stop geth' --client-start 'systemctl start geth'`,
+  description:
+    'Stops the client, copies its data directory without private keys, restarts it, and verifies the backup. Run it under `drover maintain`, so that another client serves in the meantime.',
+  examples: [
+    "drover maintain -- drover snapshot client --snapshots ./snapshots \\\n    --client-datadir /var/lib/geth --client-stop 'systemctl stop geth' \\\n    --client-start 'systemctl start geth'",
+  ],
   options: {
     ...clientOptions,
-    clientPath: { ...clientOptions.clientPath, required: true, help: "the execution client's folder" },
+    clientPath: {
+      ...clientOptions.clientPath,
+      required: true,
+      help: 'Data directory of the execution client',
+    },
     clientUrl: {
       flag: 'client',
       type: 'text',
-      value: 'URL',
       secret: 'url',
-      help: 'is asked for its head before the stop, so that the feed is kept from there (default: it counts as up to date)',
+      value: 'url',
+      group: 'Execution client',
+      help: 'Query this client for its head before stopping it, so that the feed is retained from that block (default: assume that it is synced)',
     },
     clientStop: {
       flag: 'client-stop',
       type: 'text',
-      value: 'COMMAND',
-      help: 'shell command that stops the client cleanly, and returns when it has ended',
+      value: 'command',
+      group: 'Execution client',
+      help: 'Shell command that stops the client cleanly and waits for it to exit',
     },
     ...commonOptions,
   },

@@ -38,41 +38,41 @@ const options = {
     flag: 'datadir',
     type: 'text',
     required: true,
-    value: 'DIR',
-    help: 'the folder of a replica with the whole state',
+    value: 'dir',
+    help: 'Data directory of a replica with the full state',
   },
   ...someOptions,
-  keep: { ...keepOption, help: 'prune afterwards, and keep so many snapshots (default: prune nothing)' },
+  keep: { ...keepOption, help: 'Prune afterwards, keeping this many snapshots (default: do not prune)' },
   loadPercent: {
     flag: 'duty-cycle',
     type: 'integer',
     default: '50',
     min: 1,
     max: 100,
-    value: 'PERCENT',
-    help: 'share of the time in which it works',
+    value: 'percent',
+    help: 'Share of time spent working, in percent, to limit the load on the machine',
   },
   waitMs: {
     flag: 'wait',
     type: 'duration',
     default: '1h',
-    help: "how long to wait until the snapshot's block is final",
+    help: "How long to wait for the snapshot's block to be finalized",
   },
   checkpointPath: {
     flag: 'checkpoint',
     type: 'text',
-    value: 'FILE',
-    help: "a master's file feed-checkpoint, for the first snapshot of a feed that was trimmed before",
+    value: 'file',
+    help: "A master's feed-checkpoint file. Needed for the first snapshot of a feed that was already trimmed",
   },
   dropsBlocks: {
     flag: 'drop-old-blocks',
     type: 'switch',
-    help: 'go on although the last snapshot has old blocks that this one cannot have',
+    help: 'Proceed even if old blocks of the previous snapshot cannot be included',
   },
   sync: {
     flag: 'run-replica',
     type: 'switch',
-    help: 'run a replica on --datadir for the time of each snapshot; further options for it follow after --',
+    help: 'Run a replica on --datadir for the duration of each snapshot. Its options follow --',
   },
   ...commonOptions,
 } as const satisfies OptionTable
@@ -81,10 +81,12 @@ type Values = OptionValues<typeof options>
 
 export const createCommand = defineCommand({
   name: 'snapshot create',
-  summary: 'takes a verified snapshot of a replica that keeps serving',
-  text: `
-Run it on the replica's machine, as the replica's user. With --feed, new masters can begin at the snapshot too.
-  drover snapshot create --datadir ./r1 --feed 127.0.0.1:8650 --snapshots s3://backups/mainnet --interval 6h --keep 3`,
+  description:
+    "Run this on the replica's machine, as the replica's user. The replica keeps serving. With --feed, new masters can also start from the snapshot.",
+  operands: '[-- <replica options>]',
+  examples: [
+    'drover snapshot create --datadir ./r1 --feed 127.0.0.1:8650 \\\n    --snapshots s3://backups/mainnet --interval 6h --keep 3',
+  ],
   options,
   limits: { ...snapshotLimits, ...storageLimits },
   run: ({ values, operands }) =>

@@ -18,41 +18,52 @@ const inputOptions = {
     flag: 'mtbf',
     type: 'duration',
     min: 1,
-    value: 'TIME',
-    help: 'mean time between two failures of one cluster',
+    value: 'duration',
+    help: 'Mean time between failures of one cluster',
   },
-  mttrMs: { flag: 'mttr', type: 'duration', min: 1, value: 'TIME', help: 'mean time to repair it' },
+  mttrMs: {
+    flag: 'mttr',
+    type: 'duration',
+    min: 1,
+    value: 'duration',
+    help: 'Mean time to repair one cluster',
+  },
   clusters: {
     flag: 'clusters',
     type: 'integer',
     min: 1,
     max: 16,
-    value: 'N',
-    help: 'execution clients that fail independently, each with a master and replicas',
+    value: 'n',
+    help: 'Number of execution clients that fail independently, each with a master and replicas',
   },
   replicas: {
     flag: 'replicas-per-cluster',
     type: 'integer',
     min: 1,
-    value: 'N',
-    help: 'replicas of each cluster',
+    value: 'n',
+    help: 'Number of replicas in each cluster',
   },
-  clientBytes: { flag: 'client-size', type: 'bytes', value: 'SIZE', help: "an execution client's folder" },
-  snapshotBytes: { flag: 'snapshot-size', type: 'bytes', value: 'SIZE', help: 'one snapshot' },
-  feedBytes: { flag: 'feed-size', type: 'bytes', value: 'SIZE', help: 'the feed' },
+  clientBytes: {
+    flag: 'client-size',
+    type: 'bytes',
+    value: 'size',
+    help: "Size of an execution client's data directory",
+  },
+  snapshotBytes: { flag: 'snapshot-size', type: 'bytes', value: 'size', help: 'Size of one snapshot' },
+  feedBytes: { flag: 'feed-size', type: 'bytes', value: 'size', help: 'Size of the feed' },
   machineCost: {
     flag: 'machine-cost',
     type: 'integer',
     min: 0,
-    value: 'PRICE',
-    help: 'of one machine for a month, in any currency',
+    value: 'price',
+    help: 'Monthly cost of one machine, in any currency',
   },
   terabyteCost: {
     flag: 'terabyte-cost',
     type: 'integer',
     min: 0,
-    value: 'PRICE',
-    help: 'of a terabyte of disk for a month',
+    value: 'price',
+    help: 'Monthly cost of one terabyte of disk',
   },
 } as const satisfies OptionTable
 
@@ -61,11 +72,11 @@ const options = {
   gatewayUrl: {
     flag: 'gateway',
     type: 'text',
-    value: 'URL',
-    help: 'a gateway, which knows the numbers of masters and replicas',
+    value: 'url',
+    help: 'Gateway to query for the number of masters and replicas',
   },
   feed: someOptions.feed,
-  json: { flag: 'json', type: 'switch', help: 'print JSON' },
+  json: { flag: 'json', type: 'switch', help: 'Print JSON' },
   ...commonOptions,
 } as const satisfies OptionTable
 
@@ -77,11 +88,12 @@ const ASSUMED: PlanInputs = {
 
 export const planCommand = defineCommand({
   name: 'plan',
-  summary: 'computes availability, machines, disk and cost',
-  text: `
-Availability is 1 − (1 − MTBF / (MTTR + MTBF))^N. Values that are not given are measured with --gateway, --snapshots and --feed, or else assumed.
-  drover plan --mtbf 14d --mttr 45m --clusters 2
-  drover plan --gateway http://127.0.0.1:8545 --snapshots ./snapshots --feed 127.0.0.1:8650`,
+  description:
+    'Computes the availability of N independent clusters as 1 - (MTTR / (MTBF + MTTR))^N. Omitted inputs are measured through --gateway, --snapshots and --feed, or else take typical mainnet values.',
+  examples: [
+    'drover plan --mtbf 14d --mttr 45m --clusters 2',
+    'drover plan --gateway http://127.0.0.1:8545 --snapshots ./snapshots',
+  ],
   options,
   async run({ values }) {
     const measured = await measure(values)

@@ -22,44 +22,44 @@ const options = {
     flag: 'new-feed',
     type: 'text',
     required: true,
-    value: 'ADDRESS',
-    help: 'the feed of the new generation',
+    value: 'address',
+    help: 'Feed of the new generation',
   },
   start: {
     flag: 'start',
     type: 'text',
     required: true,
-    value: 'COMMAND',
-    help: 'shell command that starts the processes of $DROVER_GENERATION and returns; it must be safe to repeat',
+    value: 'command',
+    help: 'Idempotent shell command that starts the processes of $DROVER_GENERATION and returns',
   },
   stop: {
     flag: 'stop',
     type: 'text',
-    value: 'COMMAND',
-    help: 'the same to stop the old generation after the switch (default: it keeps running)',
+    value: 'command',
+    help: 'Shell command that stops the old generation after the switch (default: leave it running)',
   },
   readyUrls: {
     flag: 'ready',
     type: 'list',
     default: '',
-    value: 'URL,…',
-    help: 'HTTP addresses of new replicas that must be ready, with all the state that they copy (default: any one at the head)',
+    value: 'url,...',
+    help: 'HTTP addresses of new replicas that must be ready and fully synced before the switch (default: any one replica at the head)',
   },
   agree: {
     flag: 'master-quorum',
     type: 'integer',
     min: 1,
-    value: 'N',
-    help: 'of the new generation (default: what the control store has for the served one, or else 1)',
+    value: 'n',
+    help: 'Master quorum of the new generation (default: that of the served generation, or 1)',
   },
-  group: { ...frontOptions.group, help: 'the --group of the gateways' },
+  group: { ...frontOptions.group, help: 'Gateway group to switch' },
   timeoutMs: {
     flag: 'timeout',
     type: 'duration',
     default: '1d',
     min: 1,
     max: 14 * 86_400_000,
-    help: 'how long to wait for the new replicas, and then for the switch',
+    help: 'How long to wait for the new replicas, and then for the switch',
   },
   ...clientOptions,
 } as const satisfies OptionTable
@@ -68,11 +68,11 @@ type Values = OptionValues<typeof options>
 
 export const refreshCommand = defineCommand({
   name: 'refresh',
-  summary: 'starts a new generation beside the served one, and switches to it',
-  text: `
-The new generation has its own feed and its own stores. After a failure or a kill, run the same command again (docs/recovery.md).
-  drover refresh --control 127.0.0.1:8670 --new-feed 10.0.0.1:8651 \\
-    --start 'systemctl start drover-$DROVER_GENERATION.target' --stop 'systemctl stop drover-$DROVER_GENERATION.target'`,
+  description:
+    'The new generation has its own feed and stores, and runs beside the old one until the switch. Run the same command again to resume after a failure (docs/recovery.md).',
+  examples: [
+    "drover refresh --control 127.0.0.1:8670 --new-feed 10.0.0.1:8651 \\\n    --start 'systemctl start drover-$DROVER_GENERATION.target' \\\n    --stop 'systemctl stop drover-$DROVER_GENERATION.target'",
+  ],
   options,
   async run({ values }) {
     const wrong = values.readyUrls.find((url) => !/^https?:\/\//.test(url))

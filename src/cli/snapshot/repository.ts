@@ -21,17 +21,15 @@ import {
   type Task,
 } from './task.ts'
 
-export const keepOption = { flag: 'keep', type: 'integer', min: 1, value: 'N' } as const
+export const keepOption = { flag: 'keep', type: 'integer', min: 1 } as const
 
 export const listCommand = defineCommand({
   name: 'snapshot list',
-  summary: 'shows the snapshots and the copies of clients',
-  text: `
-With --feed it also says which of them that feed can be joined at.
-  drover snapshot list --snapshots ./snapshots --feed 127.0.0.1:8650`,
+  description: 'With --feed, also shows which snapshots can still join that feed.',
+  examples: ['drover snapshot list --snapshots ./snapshots --feed 127.0.0.1:8650'],
   options: {
     feed: someOptions.feed,
-    json: { flag: 'json', type: 'switch', help: 'print JSON' },
+    json: { flag: 'json', type: 'switch', help: 'Print JSON' },
     ...commonOptions,
   },
   run: ({ values }) =>
@@ -88,10 +86,10 @@ function summaryOf(snapshot: Manifest) {
 
 export const verifyCommand = defineCommand({
   name: 'snapshot verify',
-  summary: 'checks every chunk of a snapshot, and its state root',
-  text: `
-Takes the beginning of the id of a snapshot or of a client's copy. Without one it checks the newest snapshot.
-  drover snapshot verify --snapshots ./snapshots 3fa9c1`,
+  description:
+    'Takes an ID prefix of a snapshot or of an execution client backup, and defaults to the newest snapshot.',
+  operands: '[id]',
+  examples: ['drover snapshot verify --snapshots ./snapshots 3fa9c1'],
   options: commonOptions,
   run: ({ values, operands: [id] }) =>
     runRounds(values, async (task) => {
@@ -111,28 +109,27 @@ Takes the beginning of the id of a snapshot or of a client's copy. Without one i
 
 export const pruneCommand = defineCommand({
   name: 'snapshot prune',
-  summary: 'removes old snapshots, and the chunks that no other one needs',
-  text: `
-Of each feed it keeps the newest whole snapshots, and as many that can start masters. So it never removes the last one that a feed can be joined at.
-  drover snapshot prune --snapshots ./snapshots --keep 3`,
+  description:
+    'For each feed, keeps the newest complete snapshots, and as many that can start a master. It never deletes the last snapshot from which a feed can be joined.',
+  examples: ['drover snapshot prune --snapshots ./snapshots --keep 3'],
   options: {
     keep: {
       ...keepOption,
       default: '2',
-      help: 'snapshots of each feed, and copies of each client, that stay',
+      help: 'Number of snapshots to keep per feed, and of backups per execution client',
     },
     dropClient: {
       flag: 'drop-client',
       type: 'text',
-      value: 'NAME',
-      help: 'remove all copies of a client with this name',
+      value: 'name',
+      help: 'Delete all execution client backups with this name',
     },
     dropGeneration: {
       flag: 'drop-generation',
       type: 'integer',
       min: 1,
-      value: 'N',
-      help: 'remove all snapshots of this generation, if a later one of its cluster has a snapshot',
+      value: 'n',
+      help: 'Delete all snapshots of this generation, provided that a later generation has one',
     },
     ...commonOptions,
   },

@@ -18,20 +18,20 @@ import { chooseSnapshot, commonOptions, runRounds, shortId, type Task } from './
 
 export const restoreCommand = defineCommand({
   name: 'snapshot restore',
-  summary: "fills a replica's folder from a snapshot",
-  text: `
-Takes the beginning of an id, or else the newest snapshot. After a kill, run the same command again. A replica with --snapshots needs no such step.
-  drover snapshot restore --snapshots ./snapshots --datadir ./r3`,
+  description:
+    'Takes an ID prefix, and defaults to the newest snapshot. Run the same command again to resume. A replica started with --snapshots restores itself and does not need this step.',
+  operands: '[id]',
+  examples: ['drover snapshot restore --snapshots ./snapshots --datadir ./r3'],
   options: {
     dataPath: {
       flag: 'datadir',
       type: 'text',
       required: true,
-      value: 'DIR',
-      help: 'the folder of the new replica',
+      value: 'dir',
+      help: 'Data directory of the new replica',
     },
     basePath: baseOptions.basePath,
-    trie: { flag: 'trie', type: 'switch', help: 'build a state trie, for a replica with --trie' },
+    trie: { flag: 'trie', type: 'switch', help: 'Build a state trie, for a replica that runs with --trie' },
     ...commonOptions,
   },
   run: ({ values, operands: [id] }) =>

@@ -54,21 +54,17 @@ const options = {
     flag: 'datadir',
     type: 'text',
     required: true,
-    value: 'DIR',
-    help: 'a folder with room for one replica, for the trial',
+    value: 'dir',
+    help: 'Scratch directory for the test restore, with space for one replica',
   },
   retainAgeMs: {
     flag: 'retention-time',
     type: 'duration',
     default: '1d',
-    value: 'TIME',
-    help: 'younger records always stay, for stopped members and other readers',
+    value: 'duration',
+    help: 'Always keep records younger than this, for stopped members and other readers',
   },
-  keep: {
-    ...keepOption,
-    default: '2',
-    help: 'so many of the newest snapshots can still be joined afterwards',
-  },
+  keep: { ...keepOption, default: '2', help: 'Keep the records that this many of the newest snapshots need' },
   ...trimSecretOptions,
   ...commonOptions,
 } as const satisfies OptionTable
@@ -77,10 +73,11 @@ type Values = OptionValues<typeof options>
 
 export const retainCommand = defineCommand({
   name: 'snapshot retain',
-  summary: 'tries a restore, and then drops the records of the feed before it',
-  text: `
-Restores and verifies the newest snapshot, and joins the feed with it as a replica and a master would. Only then it trims the feed.
-  drover snapshot retain --snapshots ./snapshots --feed 127.0.0.1:8650 --trim-secret-file trim.secret --datadir ./trial --interval 1d`,
+  description:
+    'Restores and verifies the newest snapshot, and checks that a replica and a master can join the feed from it. Only then does it trim the feed.',
+  examples: [
+    'drover snapshot retain --snapshots ./snapshots --feed 127.0.0.1:8650 \\\n    --trim-secret-file trim.secret --datadir ./scratch --interval 1d',
+  ],
   options,
   run: ({ values }) => runRounds(values, (task) => retain(values, task)),
 })

@@ -30,14 +30,14 @@ const RETRY_MS = 600_000
 export const commonOptions = { ...repositoryOptions, ...feedOptions, ...logOptions }
 
 export const someOptions = {
-  feed: { flag: 'feed', type: 'text', value: 'ADDRESS', help: FEED_FORMS },
+  feed: { flag: 'feed', type: 'text', value: 'address', help: FEED_FORMS },
   everyMs: {
     flag: 'interval',
     type: 'duration',
     min: 1_000,
     max: 14 * 86_400_000,
-    value: 'TIME',
-    help: 'keep running, and repeat at this interval; a failure is logged and tried again within ten minutes',
+    value: 'duration',
+    help: 'Keep running and repeat at this interval. A failed run is logged and retried within ten minutes',
   },
   ...metricsOptions,
 } as const satisfies OptionTable

@@ -43,7 +43,7 @@ const besideClient = join(dir, 'beside')
 mkdirSync(join(besideClient, 'feed'), { recursive: true })
 
 const cases: readonly (readonly [what: string, args: readonly string[], code: number, message: RegExp])[] = [
-  ['an unknown command', ['gatewya'], 2, /no command "gatewya".*drover gateway/],
+  ['an unknown command', ['gatewya'], 2, /unknown command 'gatewya'; did you mean gateway/],
   ['an unknown flag', ['gateway', '--prot', '1'], 2, /--prot.*did you mean --port/],
   ['a missing required option', ['master'], 2, /--client is required/],
   ['an invalid number', ['gateway', '--replicas', 'a:1', '--port', 'x'], 2, /--port.*whole number/],

@@ -1,31 +1,51 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { renderHelp } from './help.ts'
+import { type CommandHelp, renderHelp } from './help.ts'
 
-const help = renderHelp({
+const command: CommandHelp = {
   name: 'graze',
-  summary: 'moves the herd',
-  text: `
-${'The herd moves to the next field. '.repeat(5).trim()}
-  drover graze --field north --a-long-example ${'x'.repeat(100)}`,
+  description: 'Moves the herd to the next field. '.repeat(5).trim(),
+  examples: ['drover graze --field north'],
   options: {
-    field: { flag: 'field', type: 'text', default: 'south', help: 'where to go '.repeat(12).trim() },
-    gates: { flag: 'gates', type: 'list', default: '', help: 'gates to open' },
-    method: { flag: 'method', type: 'choice', choices: ['on-foot', 'on-horseback'], help: 'how to move' },
+    log: { flag: 'log', type: 'switch', group: 'Logging', help: 'Log each step' },
+    field: {
+      flag: 'field',
+      type: 'text',
+      default: 'south',
+      group: 'Storage',
+      help: 'Field to use'.repeat(6),
+    },
+    gates: { flag: 'gates', type: 'list', default: '', group: 'Cluster', help: 'Gates to open' },
+    method: { flag: 'method', type: 'choice', choices: ['on-foot', 'on-horseback'], help: 'How to move' },
   },
+}
+const render = (overrides: Partial<CommandHelp> = {}, { all = false } = {}): string =>
+  renderHelp({ ...command, ...overrides }, { summary: 'Move the herd', all })
+const headings = (help: string) => help.match(/^[\w ]+:$/gm)
+
+test('renderHelp puts examples first, then the groups in their fixed order', () => {
+  assert.deepEqual(headings(render({}, { all: true })), [
+    'Examples:',
+    'Options:',
+    'Cluster:',
+    'Storage:',
+    'Logging:',
+  ])
 })
 
-test('long texts of the help are wrapped, and examples stay on one line', () => {
-  const wide = help.split('\n').filter((line) => line.length > 100)
-  assert.deepEqual(wide, [`  drover graze --field north --a-long-example ${'x'.repeat(100)}`])
-  assert.match(help, /^ {2}--field TEXT {16}where to go .*\n {30}\S/m)
+test('renderHelp leaves shared groups, or everything but featured flags, to --help-all', () => {
+  assert.deepEqual(headings(render()), ['Examples:', 'Options:', 'Cluster:', 'Storage:'])
+  const featured = render({ featured: ['log'] })
+  assert.deepEqual(featured.match(/^ {2}--\S+/gm), ['  --config', '  --log'])
+  assert.match(featured, /^--help-all shows 3 more options/m)
 })
 
-test('an option that is wider than its column has its text on the next line', () => {
-  assert.match(help, /^ {2}--method on-foot\|on-horseback\n {30}how to move$/m)
+test('renderHelp wraps descriptions, and gives a long flag its own line', () => {
+  assert.match(render(), /^ {2}--field <text> {14}Field to use.*\n {30}\S/m)
+  assert.match(render(), /^ {2}--method <on-foot\|on-horseback>\n {30}How to move$/m)
 })
 
-test('an empty default is not shown', () => {
-  assert.match(help, /gates to open$/m)
-  assert.match(help, /\(default south\)$/m)
+test('renderHelp shows a default unless it is empty', () => {
+  assert.match(render(), /Gates to open$/m)
+  assert.match(render(), /\(default:\s+south\)$/m)
 })

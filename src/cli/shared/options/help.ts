@@ -1,83 +1,81 @@
-/** Renders the help of a command from its option table. */
-import type { LimitTable } from '#lib/limit.ts'
-import type { OptionSpec, OptionTable } from '#lib/options.ts'
+/** Renders a command's help with commander: description, examples, and the options under their group headings. */
+import { Command, Help, Option } from 'commander'
+import { OPTION_GROUPS, type OptionSpec, type OptionTable } from '#lib/options.ts'
+import { configOption, flagUsage } from './flags.ts'
 import { environmentName } from './parse.ts'
 
 export interface CommandHelp {
   readonly name: string
-  /** One line. */
-  readonly summary: string
-  /** A few more lines: a description and an example to paste. */
-  readonly text: string
+  /** One paragraph that follows the summary. */
+  readonly description: string
+  /** The operands in the usage line, such as `<file>`. Without it, the command accepts none. */
+  readonly operands?: string
+  /** Complete command lines. Break long ones with a backslash. */
+  readonly examples: readonly string[]
   readonly options: OptionTable
-  /** Fixed limits, which are not options. */
-  readonly limits?: LimitTable
+  /** The flags that `--help` shows. By default it shows all except those in `SHARED_GROUPS`. */
+  readonly featured?: readonly string[]
 }
 
-const LINE_WIDTH = 100
-/** Where the texts of the options begin. */
-const TEXT_COLUMN = 30
+const LINE_WIDTH = 80
+const TERM_WIDTH_MAX = 26
+/** Groups that most commands accept and few invocations need. */
+const SHARED_GROUPS: readonly OptionSpec['group'][] = ['Security', 'Kafka', 'etcd', 'Telemetry', 'Logging']
 
-const VALUE_NAMES: Record<OptionSpec['type'], string> = {
-  text: 'TEXT',
-  integer: 'N',
-  ratio: 'RATIO',
-  duration: 'DURATION',
-  bytes: 'SIZE',
-  horizon: 'BLOCKS|TIME|SIZE|all',
-  choice: 'CHOICE',
-  list: 'A,B,…',
-  switch: '',
+/** Commander's layout at a fixed width, except that a long flag gets its own line instead of widening the column. */
+export const helpLayout = {
+  helpWidth: LINE_WIDTH,
+  formatItem: (term: string, termWidth: number, description: string): string =>
+    formatEntry(term, description, Math.min(termWidth, TERM_WIDTH_MAX)),
 }
 
-export function renderHelp(command: CommandHelp): string {
-  const rows = Object.values(command.options).map((spec) => [
-    `--${spec.flag} ${valueName(spec)}`.trimEnd(),
-    spec.help + defaultText(spec),
-  ])
-  rows.push(['--config FILE', 'options from a JSON file: flag names and values (environment: DROVER_CONFIG)'])
-  rows.push(['--help', 'this text'])
-  const lines = rows.flatMap(([left = '', right = '']) => entryLines(left, right))
-  const example = Object.values(command.options)[0]
-  const variables =
-    example === undefined
-      ? ''
-      : `\nEvery option is also an environment variable: --${example.flag} is ${environmentName(example.flag)}.\n`
-  return `drover ${command.name}: ${command.summary}\n\n${proseLines(command.text).join('\n')}\n\nOptions\n${lines.join('\n')}\n${variables}`
+/** Renders the output of `--help`, or of `--help-all` if `all` is set. */
+export function renderHelp(
+  { name, description, operands, examples, options, featured }: CommandHelp,
+  { summary, all }: { readonly summary: string; readonly all: boolean },
+): string {
+  const specs = Object.values(options)
+  const shown = specs.filter(
+    ({ flag, group }) => all || (featured?.includes(flag) ?? !SHARED_GROUPS.includes(group)),
+  )
+  const command = new Command(`drover ${name}`)
+    .usage(`[options] ${operands ?? ''}`.trimEnd())
+    .description(`${summary}.\n\n${description}\n\nExamples:\n  ${examples.join('\n  ')}`)
+    .helpOption(false)
+    .configureHelp(helpLayout)
+  for (const [heading, members] of groupOptions([...shown, configOption]))
+    for (const spec of members)
+      command.addOption(new Option(flagUsage(spec), describe(spec)).helpGroup(`${heading}:`))
+  const example = shown[0]?.flag ?? configOption.flag
+  const footer = [
+    ...(shown.length < specs.length ? [`--help-all shows ${specs.length - shown.length} more options.`] : []),
+    `Each option is also an environment variable: --${example} is ${environmentName(example)}.`,
+  ]
+  return `${command.helpInformation()}\n${wrap(footer.join('\n'))}\n`
 }
 
-/** A name and its wrapped text. A name that is wider than its column has a line of its own. */
-export function entryLines(left: string, right: string): string[] {
-  const [first = '', ...more] = wrap(right, LINE_WIDTH - TEXT_COLUMN)
-  const indent = ' '.repeat(TEXT_COLUMN)
-  const named = `  ${left}`
-  const start = named.length + 2 > TEXT_COLUMN ? [named, indent + first] : [named.padEnd(TEXT_COLUMN) + first]
-  return [...start, ...more.map((line) => indent + line)]
+/** Groups options by heading, in the order of `OPTION_GROUPS`. */
+export function groupOptions(specs: readonly OptionSpec[]): Map<string, OptionSpec[]> {
+  const rank = ({ group }: OptionSpec): number => (group === undefined ? -1 : OPTION_GROUPS.indexOf(group))
+  return Map.groupBy(
+    specs.toSorted((a, b) => rank(a) - rank(b)),
+    ({ group }) => group ?? 'Options',
+  )
 }
 
-/** Wraps the description. Lines that begin with a space are examples to paste, and stay as they are. */
-function proseLines(text: string): string[] {
-  const lines = text.trim().split('\n')
-  return lines.flatMap((line) => (line.startsWith(' ') ? [line] : wrap(line, LINE_WIDTH)))
+/** Formats a term and its wrapped description as two columns. */
+export function formatEntry(term: string, description: string, termWidth = TERM_WIDTH_MAX): string {
+  const indent = `\n${' '.repeat(termWidth + 4)}`
+  const text = wrap(description, LINE_WIDTH - termWidth - 4).replaceAll('\n', indent)
+  return `  ${term.length > termWidth ? term + indent : term.padEnd(termWidth + 2)}${text}`
 }
 
-function wrap(text: string, width: number): string[] {
-  const lines: string[] = []
-  let line = ''
-  for (const word of text.split(' ')) {
-    if (line !== '' && line.length + 1 + word.length > width) {
-      lines.push(line)
-      line = word
-    } else line = line === '' ? word : `${line} ${word}`
-  }
-  return [...lines, line]
+/** Wraps text at word boundaries. */
+export function wrap(text: string, width = LINE_WIDTH): string {
+  return new Help().boxWrap(text, width)
 }
 
-export function valueName(spec: OptionSpec): string {
-  return spec.value ?? spec.choices?.join('|') ?? VALUE_NAMES[spec.type]
-}
-
-function defaultText(spec: OptionSpec): string {
-  if (spec.required) return ' (needed)'
-  return !spec.default || spec.type === 'switch' ? '' : ` (default ${spec.default})`
+function describe({ help, required, default: value }: OptionSpec): string {
+  if (required) return `${help} (required)`
+  return value ? `${help} (default: ${value})` : help
 }

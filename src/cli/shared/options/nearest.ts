@@ -1,6 +1,6 @@
-/**
- * The known name closest to a mistyped one (optimal string alignment distance); undefined if none is close.
- */
+/** Suggestions for mistyped environment variables, config keys and settings. Commander has its own for flags and commands. */
+
+/** Returns the known name with the smallest edit distance (optimal string alignment), or undefined if none is close. */
 export function nearest(word: string, known: readonly string[]): string | undefined {
   let best: string | undefined
   let bestDistance = Math.max(2, Math.floor(word.length / 3)) + 1
@@ -12,19 +12,6 @@ export function nearest(word: string, known: readonly string[]): string | undefi
     }
   }
   return best
-}
-
-/** The command that was most probably meant, whatever options follow its name. @param names of one or more words */
-export function nearestCommand(words: readonly string[], names: readonly string[]): string | undefined {
-  const flag = words.findIndex((word) => word.startsWith('-'))
-  const typed = flag < 0 ? words : words.slice(0, flag)
-  const longest = Math.max(...names.map((name) => name.split(' ').length))
-  for (let count = Math.min(typed.length, longest); count > 0; count--) {
-    const sameLength = names.filter((name) => name.split(' ').length === count)
-    const found = nearest(typed.slice(0, count).join(' '), sameLength)
-    if (found !== undefined) return found
-  }
-  return nearest(typed.join(' '), names)
 }
 
 function distance(a: string, b: string): number {

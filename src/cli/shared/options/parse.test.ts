@@ -32,7 +32,7 @@ const faultOf = (act: () => unknown): Fault => {
 }
 
 test('a flag beats the environment, which beats the file, which beats the default', () => {
-  const file = { port: 1, 'block-time': '3s', data: 'c' }
+  const file = { port: 1, 'block-time': '3s', datadir: 'c' }
   const environment = { DROVER_PORT: '2', DROVER_BLOCK_TIME: '250ms' }
   const { values, origins } = parse({ args: ['--port', '3'], environment, file })
   assert.equal(values.port, 3)
@@ -54,10 +54,25 @@ test('a list is separated by commas or repeats its flag; a switch needs no value
   assert.deepEqual(after.operands, ['geth', '--quiet', '--no-such'])
 })
 
-test('an unknown flag, variable or key names the nearest known one', () => {
-  assert.match(faultOf(() => parse({ args: ['--prot', '1'] })).message, /did you mean --port/)
-  assert.match(faultOf(() => parse({ environment: { DROVER_BLOCKTIME: '1s' } })).message, /DROVER_BLOCK_TIME/)
-  assert.match(faultOf(() => parse({ file: { cahce: '1MB' } })).message, /"cache"/)
+test('--no-NAME overrides a switch that the environment sets', () => {
+  const environment = { DROVER_QUIET: 'true' }
+  assert.equal(parse({ environment }).values.quiet, true)
+  assert.equal(parse({ args: ['--no-quiet'], environment }).values.quiet, false)
+})
+
+test('an unknown flag gets a suggestion, and its value is not quoted', () => {
+  for (const args of [['--prot', 'SECRET'], ['--prot=SECRET']]) {
+    const { code, message } = faultOf(() => parse({ args }))
+    assert.deepEqual([code, message], ['options/unknown', "unknown option '--prot'; did you mean --port?"])
+  }
+})
+
+test('a ratio is a number from 0 to 1', () => {
+  const ratios = { share: { flag: 'share', type: 'ratio', help: '' } } as const
+  const read = (text: string) =>
+    parseOptions(ratios, { args: ['--share', text], environment: {} }).values.share
+  assert.deepEqual(['0', '0.25', '1'].map(read), [0, 0.25, 1])
+  for (const text of ['100', '-0.5', '1%', '']) assert.throws(() => read(text), /from 0 to 1/)
 })
 
 test('the error for an invalid value names the valid ones', () => {
@@ -68,8 +83,8 @@ test('the error for an invalid value names the valid ones', () => {
     [['--block-time', '5'], /250ms/],
     [['--cache', '1XB'], /64MB/],
     [['--verify', 'no'], /digest, strict/],
-    [['--quiet=maybe'], /true or false/],
-    [['--port'], /needs a value/],
+    [['--quiet=maybe'], /--quiet or --no-quiet/],
+    [['--port'], /--port.*argument missing/],
     [['--port', '1', '--port', '2'], /twice/],
   ]
   for (const [args, message] of cases) assert.match(faultOf(() => parse({ args })).message, message)

@@ -1,12 +1,10 @@
 /**
- * Parses options into typed values. A flag beats the environment, which beats the config file, which beats
- * the control store, which beats the default.
- * The option tables are beside the roles. An unknown name is an error that suggests the nearest
- * known one. Every value records its origin.
+ * Resolves an option table to typed values, and records the origin of each. In order of precedence, the sources are
+ * flags, the environment, the config file, the control store and the default.
  */
 import { Fault } from '#lib/fault.ts'
 import type { OptionSpec, OptionTable, OptionValues } from '#lib/options.ts'
-import { nearest } from './nearest.ts'
+import { flagUsage, parseCommandLine } from './flags.ts'
 import { parseBytes, parseDuration, parseHorizon } from './units.ts'
 
 export type Origin = 'flag' | 'environment' | 'config file' | 'control store' | 'default' | 'absent'
@@ -28,49 +26,29 @@ export interface Parsed<T extends OptionTable> {
   readonly operands: readonly string[]
 }
 
-/** Environment variables that are not options of any command. */
-const OTHER_VARIABLES: readonly string[] = ['DROVER_CONFIG']
-
+/** Returns the environment variable of a flag: `block-time` is DROVER_BLOCK_TIME. */
 export function environmentName(flag: string): string {
   return `DROVER_${flag.toUpperCase().replaceAll('-', '_')}`
 }
 
-/**
- * @param everyFlag all flags of all commands. An environment variable of another command is not an error
- * @throws Fault options/unknown, options/invalid, options/missing
- */
-export function parseOptions<T extends OptionTable>(
-  table: T,
-  written: Written,
-  everyFlag: readonly string[] = [],
-): Parsed<T> {
-  const parsed = resolveOptions(table, written, everyFlag)
+/** Resolves and validates every option. @throws Fault options/unknown, options/invalid, options/missing */
+export function parseOptions<T extends OptionTable>(table: T, written: Written): Parsed<T> {
+  const parsed = resolveOptions(table, written)
   for (const [name, spec] of Object.entries(table)) {
     if (!spec.required || parsed.values[name] !== undefined) continue
-    const ways = `--${spec.flag} ${spec.value ?? 'VALUE'}, ${environmentName(spec.flag)} or the config file`
-    throw new Fault('options/missing', `--${spec.flag} is required (${spec.help}): set it with ${ways}`)
+    const sources = `${flagUsage(spec)}, ${environmentName(spec.flag)} or the config file`
+    throw new Fault('options/missing', `--${spec.flag} is required: set it with ${sources}`)
   }
   return parsed
 }
 
-/**
- * Like `parseOptions`, but a required option may be missing. For commands that only show options.
- * @throws Fault options/unknown, options/invalid
- */
-export function resolveOptions<T extends OptionTable>(
-  table: T,
-  written: Written,
-  everyFlag: readonly string[],
-): Parsed<T> {
-  const flags = new Map(Object.values(table).map((spec) => [spec.flag, spec]))
-  const { given, operands } = readFlags(written.args, flags)
-  refuseUnknownVariables(written.environment, [...flags.keys(), ...everyFlag])
-  refuseUnknownKeys(written.file ?? {}, [...flags.keys(), ...everyFlag])
-
+/** Like `parseOptions`, but allows a required option to be missing. @throws Fault options/unknown, options/invalid */
+export function resolveOptions<T extends OptionTable>(table: T, written: Written): Parsed<T> {
+  const { flags, operands } = parseCommandLine(table, written.args)
   const values: Record<string, unknown> = {}
   const origins: Record<string, Origin> = {}
   for (const [name, spec] of Object.entries(table)) {
-    const { text, origin } = lookUp(spec, given, written)
+    const { text, origin } = lookUp(spec, flags[spec.flag], written)
     origins[name] = origin
     values[name] =
       text === undefined ? (spec.type === 'switch' ? false : undefined) : valueOf(spec, text, origin)
@@ -78,53 +56,11 @@ export function resolveOptions<T extends OptionTable>(
   return { values: values as OptionValues<T>, origins: origins as Parsed<T>['origins'], operands }
 }
 
-function readFlags(
-  args: readonly string[],
-  flags: ReadonlyMap<string, OptionSpec>,
-): { given: Map<string, string>; operands: string[] } {
-  const given = new Map<string, string>()
-  const operands: string[] = []
-  for (let i = 0; i < args.length; i++) {
-    const word = args[i] as string
-    if (word === '--') {
-      operands.push(...args.slice(i + 1)) // arguments of another command
-      break
-    }
-    if (!word.startsWith('--')) {
-      operands.push(word)
-      continue
-    }
-    const [name, inline] = splitOnce(word.slice(2))
-    const spec = flags.get(name)
-    if (spec === undefined) {
-      const close = nearest(name, [...flags.keys(), 'help'])
-      throw new Fault(
-        'options/unknown',
-        `--${name} is not an option of this command${close === undefined ? '' : `; did you mean --${close}?`} (--help lists them)`,
-      )
-    }
-    const separate = spec.type !== 'switch' && inline === undefined
-    const value = inline ?? (separate ? args[++i] : 'true')
-    if (value === undefined) throw new Fault('options/invalid', `--${name} needs a value: ${spec.help}`)
-    if (given.has(name) && spec.type !== 'list') {
-      throw new Fault('options/invalid', `--${name} is given twice; give it once`)
-    }
-    given.set(name, given.has(name) ? `${given.get(name)},${value}` : value)
-  }
-  return { given, operands }
-}
-
-function splitOnce(word: string): [string, string?] {
-  const at = word.indexOf('=')
-  return at < 0 ? [word] : [word.slice(0, at), word.slice(at + 1)]
-}
-
 function lookUp(
   spec: OptionSpec,
-  given: ReadonlyMap<string, string>,
+  flag: string | undefined,
   written: Written,
 ): { text: string | undefined; origin: Origin } {
-  const flag = given.get(spec.flag)
   if (flag !== undefined) return { text: flag, origin: 'flag' }
   const variable = written.environment[environmentName(spec.flag)]
   if (variable !== undefined) return { text: variable, origin: 'environment' }
@@ -142,10 +78,7 @@ function lookUp(
 
 function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
   const invalid = (want: string): Fault =>
-    new Fault(
-      'options/invalid',
-      `--${spec.flag} (from ${origin}) is "${text}", but it must be ${want}: ${spec.help}`,
-    )
+    new Fault('options/invalid', `--${spec.flag} (from ${origin}) must be ${want}, not "${text}"`)
   const bounded = (value: number | undefined, want: string): number => {
     if (value === undefined || !Number.isSafeInteger(value)) throw invalid(want)
     if (spec.min !== undefined && value < spec.min) throw invalid(`at least ${spec.min}`)
@@ -160,7 +93,7 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
   }
   switch (spec.type) {
     case 'text':
-      if (text === '') throw invalid('a text that is not empty')
+      if (text === '') throw invalid('a non-empty string')
       return checked(text)
     case 'integer':
       return bounded(/^\d{1,15}$/.test(text) ? Number(text) : undefined, 'a whole number')
@@ -173,7 +106,8 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
       return bounded(parseBytes(text), 'a size such as 900KB, 64MB or 1GB')
     case 'horizon': {
       const horizon = parseHorizon(text)
-      if (horizon === undefined) throw invalid('blocks, a time such as 12h, a size such as 20GB, or all')
+      if (horizon === undefined)
+        throw invalid('a number of blocks, a duration such as 12h, a size such as 20GB, or all')
       if (horizon.kind === 'blocks') bounded(horizon.blocks, 'a number of blocks')
       return horizon
     }
@@ -185,29 +119,5 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
     case 'switch':
       if (text !== 'true' && text !== 'false') throw invalid('true or false')
       return text === 'true'
-  }
-}
-
-function refuseUnknownVariables(environment: Written['environment'], flags: readonly string[]): void {
-  const known = [...flags.map(environmentName), ...OTHER_VARIABLES]
-  for (const name of Object.keys(environment)) {
-    if (!name.startsWith('DROVER_') || known.includes(name)) continue
-    if (name.startsWith('DROVER_TEST_')) continue // settings of the test suite, which its processes inherit
-    const close = nearest(name, known)
-    throw new Fault(
-      'options/unknown',
-      `the environment variable ${name} is not known${close === undefined ? '' : `; did you mean ${close}?`}`,
-    )
-  }
-}
-
-function refuseUnknownKeys(file: Readonly<Record<string, unknown>>, flags: readonly string[]): void {
-  for (const key of Object.keys(file)) {
-    if (flags.includes(key)) continue
-    const close = nearest(key, flags)
-    throw new Fault(
-      'options/unknown',
-      `the config file has "${key}", which is not an option${close === undefined ? '' : `; did you mean "${close}"?`}`,
-    )
   }
 }

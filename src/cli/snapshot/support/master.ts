@@ -36,21 +36,24 @@ export const clientOptions = {
   clientPath: {
     flag: 'client-datadir',
     type: 'text',
-    value: 'DIR',
-    help: "the execution client's folder; a master fills an empty one with the newest copy in --snapshots",
+    value: 'dir',
+    group: 'Snapshots',
+    help: 'Data directory of the execution client. If it is empty, the newest backup in --snapshots is restored into it',
   },
   clientName: {
     flag: 'client-backup-name',
     type: 'text',
     default: 'client',
-    value: 'NAME',
-    help: 'name of the copy, which tells different kinds of clients apart',
+    value: 'name',
+    group: 'Snapshots',
+    help: 'Name of the execution client backup, to distinguish different clients',
   },
   clientStart: {
     flag: 'client-start',
     type: 'text',
-    value: 'COMMAND',
-    help: 'shell command that starts the client and returns; it runs after the folder was copied or filled',
+    value: 'command',
+    group: 'Snapshots',
+    help: 'Shell command that starts the client and returns. Runs after a backup or restore',
   },
 } as const satisfies OptionTable
 

@@ -7,8 +7,9 @@ export const olderOptions = {
     flag: 'block-history',
     type: 'text',
     default: '0',
-    value: 'BLOCKS|all',
-    help: 'beside a running node: copy so many blocks from before the feed in the background, with receipts and logs',
+    value: 'blocks',
+    group: 'Storage',
+    help: 'Number of blocks before the start of the feed to backfill, with receipts and logs, or all',
   },
 } as const satisfies OptionTable
 

@@ -1,0 +1,96 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { registry } from './commands.ts'
+import { helpOrVersion, requireCommand } from './program.ts'
+import { loadCommands, readSources } from './shared/command.ts'
+import { parseOptions } from './shared/options/parse.ts'
+import { ownRelease } from './shared/release.ts'
+
+const commands = await loadCommands(registry)
+const output = async (line: string, from = registry): Promise<string> =>
+  (await helpOrVersion(line.split(' ').filter(Boolean), from)) ?? assert.fail(`"${line}" would run a command`)
+const flagsIn = (help: string): string[] =>
+  [...help.matchAll(/^ {2}--([\w-]+)/gm)].map(([, flag = '']) => flag)
+
+function assertFits(help: string): void {
+  assert.deepEqual(
+    help.split('\n').filter((line) => line.length > 80),
+    [],
+  )
+}
+
+test('drover --help fits in 30 lines of 80 columns, names every command and loads none', async () => {
+  const unloadable = registry.map((entry) => ({
+    ...entry,
+    load: () => assert.fail(`${entry.name} was loaded`),
+  }))
+  const help = await output('--help', unloadable)
+  assertFits(help)
+  assert.ok(help.trimEnd().split('\n').length <= 30)
+  for (const { name } of registry) {
+    const [first = '', second] = name.split(' ')
+    assert.match(help, new RegExp(`\\s${first}[\\s,]`))
+    assert.match(await output('--help-all', unloadable), new RegExp(`^ {2}${first} +[A-Z]`, 'm'))
+    if (second === undefined) continue
+    assert.match(await output(first, unloadable), new RegExp(`^ {2}${second} +[A-Z]`, 'm'))
+    assertFits(await output(`help ${first}`, unloadable))
+  }
+  for (const line of ['', 'help', '-h']) assert.equal(await output(line), help)
+})
+
+test('every command shows examples and at most 15 options, and the rest with --help-all', async () => {
+  for (const [i, { name, options, featured = [] }] of commands.entries()) {
+    assert.equal(name, registry[i]?.name)
+    const [short, all] = [await output(`${name} --help`), await output(`${name} --help-all`)]
+    const flags = Object.values(options).map(({ flag }) => flag)
+    assertFits(short + all)
+    assert.match(short, /^Examples:\n {2}\S/m, name)
+    assert.ok(flagsIn(short).length <= 15, name)
+    assert.deepEqual(flagsIn(all).toSorted(), [...flags, 'config'].toSorted(), name)
+    const required = Object.values(options).flatMap((spec) => (spec.required ? [spec.flag] : []))
+    for (const flag of [...featured, ...required])
+      assert.ok(flagsIn(short).includes(flag), `${name} --${flag}`)
+    assert.equal(await output(`help ${name}`), short)
+  }
+})
+
+test('every example is a valid command line', async () => {
+  for (const example of commands.flatMap(({ examples }) => examples)) {
+    if (/completion|config show/.test(example)) continue // they pass their operands on
+    const [, ...argv] = example.replaceAll('\\\n', '').match(/'[^']*'|\S+/g) ?? []
+    const { entry, args } = requireCommand(argv, registry)
+    const command = await entry.load()
+    parseOptions(command.options, await readSources(command, { args, environment: {} }, []))
+  }
+})
+
+test('help texts begin with a capital, and mention only flags that exist', () => {
+  const specs = commands.flatMap(({ options }) => Object.values(options))
+  const known = new Set(specs.flatMap(({ flag }) => [`--${flag}`, `--no-${flag}`]))
+  for (const { flag, help } of specs) assert.match(help, /^([A-Z]|geth|\w+:\/\/).*[^.]$/, flag)
+  for (const text of [
+    ...specs.map(({ help }) => help),
+    ...commands.map((one) => one.summary + one.description),
+  ])
+    for (const flag of text.match(/--[a-z][\w-]*/g) ?? []) assert.ok(known.has(flag), text)
+})
+
+test('version, --version and -V print the release', async () => {
+  for (const line of ['version', '--version', '-V'])
+    assert.equal(await output(line), `drover ${ownRelease()}\n`)
+})
+
+test('--help after -- belongs to the other program', async () => {
+  assert.equal(await helpOrVersion(['maintain', '--', 'geth', '--help'], registry), undefined)
+})
+
+test('a mistyped command gets a suggestion, whatever follows it', () => {
+  for (const [line, message] of [
+    ['repilca --id r1', "unknown command 'repilca'; did you mean replica?"],
+    ['feed srve --datadir x', "unknown command 'srve'; did you mean serve?"],
+    ['confg show replica', "unknown command 'confg'; did you mean config?"],
+    ['xyzzy', "unknown command 'xyzzy'; see --help"],
+    ['--secret=hunter2 replica', "unknown option '--secret'; see --help"],
+  ] as const)
+    assert.throws(() => requireCommand(line.split(' '), registry), { code: 'options/unknown', message })
+})

@@ -1,0 +1,56 @@
+import assert from 'node:assert/strict'
+import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { defineCommand, readSources, rejectFlagsWithout } from './command.ts'
+
+const commandWith = (name: string, flag: string) =>
+  defineCommand({
+    name,
+    description: '',
+    examples: [],
+    options: { value: { flag, type: 'text', help: '' } },
+    async run() {},
+  })
+const serve = commandWith('feed serve', 'port')
+
+/** Returns the names of the commands that were loaded. */
+async function read(args: readonly string[], environment: Record<string, string> = {}): Promise<string[]> {
+  const loaded: string[] = []
+  const registry = [commandWith('dev', 'block-time'), commandWith('feed trim', 'before')].map((command) => ({
+    name: command.name,
+    summary: '',
+    load: async () => (loaded.push(command.name), command),
+  }))
+  await readSources(serve, { args, environment }, registry)
+  return loaded
+}
+
+test('readSources loads other commands only to look up their variables, siblings first', async () => {
+  assert.deepEqual(await read(['--port', '1'], { DROVER_PORT: '2', DROVER_TEST_DATA: '', HOME: '' }), [])
+  assert.deepEqual(await read([], { DROVER_BEFORE: '1' }), ['feed trim'])
+  assert.deepEqual(await read([], { DROVER_BLOCK_TIME: '1s' }), ['feed trim', 'dev'])
+})
+
+test('readSources suggests a name for a mistyped variable or config key', async () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-command-'))
+  const path = join(dir.path, 'config.json')
+  writeFileSync(path, '{"before":1,"prot":1}')
+  await assert.rejects(read([], { DROVER_BLOCKTIME: '1s' }), /did you mean "DROVER_BLOCK_TIME"/)
+  await assert.rejects(read(['--config', path]), /key "prot"; did you mean "port"/)
+  await assert.rejects(read([], { DROVER_CONFIG: path }), /key "prot"/)
+})
+
+test('readSources rejects an operand of a command that takes none', async () => {
+  await assert.rejects(read(['stray']), { code: 'options/unknown', message: /'stray'/ })
+})
+
+test('rejectFlagsWithout rejects a flag outside its mode, but not a shared variable', () => {
+  const { options } = serve
+  assert.throws(() => rejectFlagsWithout('--watch', false, { options, origins: { value: 'flag' } }), {
+    message: '--port requires --watch',
+  })
+  rejectFlagsWithout('--watch', true, { options, origins: { value: 'flag' } })
+  rejectFlagsWithout('--watch', false, { options, origins: { value: 'environment' } })
+})
