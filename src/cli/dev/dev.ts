@@ -14,6 +14,7 @@ import { startDevDashboard } from './dashboard.ts'
 import { startLiveLine } from './live-line.ts'
 import { call } from './json-rpc.ts'
 import { type Child, superviseChild } from './supervisor.ts'
+import { type Endpoints, readyLine } from './ready-line.ts'
 import { startRoles } from './roles.ts'
 import { startTraffic } from './traffic.ts'
 import { installCommittedCore } from '#cli/shared/core.ts'
@@ -109,6 +110,11 @@ const options = {
     group: 'Execution client',
     help: "How replicas get the client's state: sync downloads all of it in the background; on-demand fetches only what callers read",
   },
+  json: {
+    flag: 'json',
+    type: 'switch',
+    help: 'Print only one line of JSON, with the URLs of the gateways, replicas and dashboard, once they all respond',
+  },
   ...olderOptions,
   syncDutyCyclePercent: copyOptions.syncDutyCyclePercent,
   freeDiskBytesMin: copyOptions.freeDiskBytesMin,
@@ -155,9 +161,12 @@ export const devCommand = defineCommand({
     endWithNpm(scope)
     const start = async () => {
       const cluster = await startCluster(values, log, scope)
-      print(cluster)
-      const line = startLiveLine(`${cluster.gateway}/status`, process.stdout)
-      scope.defer(() => line.stop())
+      if (values.json) process.stdout.write(await readyLine(cluster.endpoints, scope.signal))
+      else {
+        print(cluster)
+        const line = startLiveLine(`${cluster.gateway}/status`, process.stdout)
+        scope.defer(() => line.stop())
+      }
       return { gateway: cluster.gateway, page: cluster.page }
     }
     await runService({ log, scope }, start, { stopMs: STOP_ALL_MS })
@@ -180,6 +189,7 @@ interface DevCluster {
   /** Address of the page. */
   readonly page: string
   readonly gateway: string
+  readonly endpoints: Endpoints
   readonly addresses: readonly (readonly [what: string, where: string])[]
   readonly note: string | undefined
   readonly example: string
@@ -205,7 +215,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       'options/invalid',
       `${dir} holds the chain of a client: give --client again, or another --datadir`,
     )
-  process.stdout.write('starting the cluster …\n')
+  if (!values.json) process.stdout.write('starting the cluster …\n')
   const ports = await gatewayPorts(values)
   const [port] = ports
   const isOwn = values.clientUrl === undefined
@@ -245,6 +255,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   }
   return {
     ...{ page, gateway, example },
+    endpoints: { gateways, replicas: roles.replicas.map(({ url }) => url), dashboard: page },
     note: port === values.port ? undefined : `port ${values.port} is taken, so the gateway is on ${port}`,
     addresses: [
       ...gateways.map((url) => ['gateway', url] as const),

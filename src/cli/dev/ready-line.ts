@@ -1,0 +1,34 @@
+/** The output of `drover dev --json`: one line that tells a script that the cluster is ready, and where it listens. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { call } from './json-rpc.ts'
+
+const RETRY_MS = 50
+const DASHBOARD_TIMEOUT_MS = 10_000
+
+/** HTTP URLs. */
+export interface Endpoints {
+  readonly gateways: readonly string[]
+  readonly replicas: readonly string[]
+  readonly dashboard: string
+}
+
+/**
+ * Waits until a request to every endpoint succeeds, and returns the line. Catching up with a long chain can take any
+ * amount of time, so only `signal` ends the wait.
+ */
+export async function readyLine(endpoints: Endpoints, signal: AbortSignal): Promise<string> {
+  const { gateways, replicas, dashboard } = endpoints
+  const probe = (): Promise<unknown>[] => [
+    ...[...gateways, ...replicas].map((url) => call(url, 'eth_blockNumber', [])),
+    fetchPage(dashboard),
+  ]
+  while ((await Promise.allSettled(probe())).some(({ status }) => status === 'rejected'))
+    await sleep(RETRY_MS, undefined, { signal })
+  return `${JSON.stringify({ gateways, replicas, dashboard })}\n`
+}
+
+async function fetchPage(url: string): Promise<void> {
+  const response = await fetch(url, { signal: AbortSignal.timeout(DASHBOARD_TIMEOUT_MS) })
+  await response.arrayBuffer()
+  if (!response.ok) throw new Error(`HTTP ${response.status}`)
+}
