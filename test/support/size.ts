@@ -1,7 +1,7 @@
-/** The two sizes of a test that repeats its work. `npm test -- --full` chooses the larger one. */
+/** The two sizes of a test that repeats its work. The test runner's `--full` chooses the larger one. */
 export function sized<T>(usual: T, full: T): T {
   return process.env['TEST_DROVER_SIZE'] === 'full' ? full : usual
 }
 
 /** Options for node:test, for an expensive test whose feature has a cheaper one too (docs/simulation.md). */
-export const FULL_SIZE_ONLY: { skip?: string } = sized({ skip: 'only with npm test -- --full' }, {})
+export const FULL_SIZE_ONLY: { skip?: string } = sized({ skip: 'only runs with --full' }, {})
