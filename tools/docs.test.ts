@@ -9,7 +9,7 @@ import { renderMetrics } from './docs.ts'
 test('every metric that a process serves is in the page of metrics', () => {
   const meter = createMeterRegistry()
   for (const create of [createMasterMetrics, createApplierMetrics, createGatewayMetrics]) create(meter)
-  const served = [...meter.render().matchAll(/^# TYPE (\S+)/gm)].map(([, name]) => name)
+  const served = meter.snapshot().map(({ name }) => name)
   const page = renderMetrics()
   assert.deepEqual(
     served.filter((name) => !page.includes(`| \`${name}\` |`)),

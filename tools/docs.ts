@@ -12,6 +12,7 @@ import { groupOptions } from '#cli/shared/options/help.ts'
 import { environmentName, resolveOptions } from '#cli/shared/options/parse.ts'
 import { quantity } from '#cli/shared/options/shown.ts'
 import type { OptionSpec } from '#lib/options.ts'
+import { SNAPSHOT_TIMEOUT_MS } from '#telemetry/metrics/thread-collector.ts'
 import { CONDITIONS } from '#telemetry/condition-table.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 import { type Signature, signatureOf, TYPES } from '#rpc/signature.ts'
@@ -119,6 +120,10 @@ export function renderMetrics(): string {
 Generated from the metric declarations by \`node tools/docs.ts\`. Each process serves its metrics at \`/metrics\`,
 in the Prometheus text format. Counters start at 0 for every label value, so \`increase()\` includes the first
 event. A gauge appears when it is first set.
+
+Every process also exports the standard \`process_*\` and \`nodejs_*\` series of the Prometheus client for Node.js.
+The \`nodejs_*\` series describe the main thread, from the first scrape on; \`drover_thread_*\` covers the worker
+threads. A scrape waits at most ${SNAPSHOT_TIMEOUT_MS} ms for a busy thread, and then uses the values that it last reported.
 
 | name | type | labels | description |
 |---|---|---|---|

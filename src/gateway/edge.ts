@@ -6,7 +6,7 @@ import type { AnswerBody } from '#rpc/subscriptions/answer-texts.ts'
 import type { ClientKey } from '#lib/fairness/room.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpHandler, HttpRequest } from '#io/net/http.ts'
-import type { MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { ScrapableMeter } from '#io/meter.ts'
 import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { Span, Tracer } from '#telemetry/tracing/tracer.ts'
 import {
@@ -43,7 +43,7 @@ export interface EdgeParts {
   readonly admission: Admission
   readonly clock: Clock
   readonly metrics: GatewayMetrics
-  readonly meter: MeterRegistry
+  readonly meter: ScrapableMeter
   readonly rate: Rate
   readonly failures: Rate
   readonly topics: Topics

@@ -16,7 +16,7 @@ import type { Directory } from '#link/directory.ts'
 import type { HttpClient, HttpGate, HttpHandler } from '#io/net/http.ts'
 import type { Logger } from '#io/logger.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
-import type { MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { ScrapableMeter } from '#io/meter.ts'
 import type { Random } from '#io/random.ts'
 import type { FrontHead } from '#gateway/head/leases/messages.ts'
 import type { Scope } from '#lib/scope.ts'
@@ -78,7 +78,7 @@ export interface GatewayParts {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  readonly meter: MeterRegistry
+  readonly meter: ScrapableMeter
   /** URLs of servers outside the cluster, and the way to them. */
   readonly outside?:
     | Readonly<Record<'upstream' | 'relay', readonly string[]> & { http: HttpClient }>

@@ -1,21 +1,39 @@
 /**
- * Metrics, declared beside the code that moves them and rendered in Prometheus' text format. Names: drover_<role>_<noun>_<unit>[_total].
- * A counter is 0 from its declaration on, for each known label: Prometheus sees no increase in a series that begins at 1. A gauge begins
- * when it is first set, because 0 is a value like any other.
+ * The interface through which code declares and records Prometheus metrics, next to where they change.
+ *
+ * Names have the form `drover_<subsystem>_<noun>_<unit>[_total]`. The first clause of the help text becomes the title
+ * of the metric's Grafana panel. On a hot path, reuse the labels object: the series is cached by its identity.
  */
 export interface Meter {
+  /** Declares a counter. It starts at 0 for every label value, so that Prometheus sees its first increase. */
   counter(name: string, help: string): Counter
   counter<const S extends LabelSets>(name: string, help: string, labels: S): LabelledCounter<S>
+  /** Declares a gauge. It appears when it is first set. If several threads set it, the maximum is reported. */
   gauge(name: string, help: string): Gauge
   gauge<const S extends LabelSets>(name: string, help: string, labels: S): LabelledGauge<S>
-  /** Buckets in the name's unit (seconds or bytes), ascending. */
+  /** Declares a gauge whose values are summed over threads, such as a number of open connections. */
+  additiveGauge(name: string, help: string): Gauge
+  /** Declares a histogram with ascending bucket bounds. A series appears with its first observation. */
   histogram(name: string, help: string, buckets: readonly number[]): Histogram
+  histogram<const S extends LabelSets>(
+    name: string,
+    help: string,
+    buckets: readonly number[],
+    labels: S,
+  ): LabelledHistogram<S>
 }
 
-/** Labels come from closed sets: a value per method of a table, never per user input. */
+/** Produces the body of `GET /metrics`. */
+export type RenderMetrics = () => string | Promise<string>
+
+export interface ScrapableMeter extends Meter {
+  readonly render: RenderMetrics
+}
+
+/** Label values must come from closed sets, such as the method table, and never from user input. */
 export type Labels = Readonly<Record<string, string>>
 
-/** Each label of a metric with all its values. */
+/** All possible values of each label of a metric. */
 export type LabelSets = Readonly<Record<string, readonly string[]>>
 export type LabelsOf<S extends LabelSets> = { readonly [K in keyof S]: S[K][number] }
 
@@ -32,5 +50,8 @@ export interface LabelledGauge<S extends LabelSets> {
   set(value: number, labels: LabelsOf<S>): void
 }
 export interface Histogram {
-  observe(value: number, labels?: Labels): void
+  observe(value: number): void
+}
+export interface LabelledHistogram<S extends LabelSets> {
+  observe(value: number, labels: LabelsOf<S>): void
 }

@@ -5,14 +5,15 @@
 import { createRequestGuard } from '#net/admin-auth.ts'
 import { type HttpHandler, type HttpRequest, type HttpResponse, plain } from '#io/net/http.ts'
 import type { Random } from '#io/random.ts'
+import type { RenderMetrics } from '#io/meter.ts'
+import { metricsResponse } from '#telemetry/metrics/pages.ts'
 import type { Maintenance } from './maintenance/maintenance.ts'
 import { maintenancePage, readyPage } from './maintenance/maintenance-page.ts'
 import { fencePage, type Fencing } from './disputes/fence-page.ts'
 
 export interface OperatorPortParts {
   readonly random: Random
-  /** Prometheus text. */
-  readonly renderMetrics: () => string
+  readonly renderMetrics: RenderMetrics
   readonly maintenance: () => Maintenance | undefined
   readonly fencing: () => Fencing | undefined
 }
@@ -29,13 +30,14 @@ export function createOperatorPort(secret: string | undefined, parts: OperatorPo
   }
 }
 
-function page({ method, target }: HttpRequest, parts: OperatorPortParts): HttpResponse | undefined {
+function page(
+  { method, target }: HttpRequest,
+  parts: OperatorPortParts,
+): HttpResponse | Promise<HttpResponse> | undefined {
   const path = method === 'GET' ? target.split('?')[0] : undefined
   if (path === '/live') return plain(200, 'live')
   if (path === '/ready') return readyPage(parts.maintenance())
-  if (path !== '/metrics') return undefined
-  const headers = { 'content-type': 'text/plain; version=0.0.4' }
-  return { status: 200, headers, body: parts.renderMetrics() }
+  return path === '/metrics' ? metricsResponse(parts.renderMetrics) : undefined
 }
 
 const NO_PAGE = plain(404, 'here are GET /live, /ready, /metrics and /maintenance. JSON-RPC is at a gateway')

@@ -8,6 +8,8 @@ import type { Parts } from '#lib/bytes.ts'
 import type { ResponseText } from './answer.ts'
 import { CODE, errorText } from './errors.ts'
 import { conditionText } from '#telemetry/condition-table.ts'
+import type { RenderMetrics } from '#io/meter.ts'
+import { metricsResponse } from '#telemetry/metrics/pages.ts'
 
 /** The fields of requests and responses that this layer uses. They match the types of the HTTP port. */
 export interface RpcHttpRequest {
@@ -53,8 +55,7 @@ export interface Pages<R extends RpcHttpRequest> {
   /** The reason why the process is not ready. */
   readonly notReady: string
   readonly condition?: ShownCondition | undefined
-  /** Prometheus text. */
-  readonly metrics: () => string
+  readonly metrics: RenderMetrics
   /** Further GET pages by path. */
   readonly more?: Readonly<Record<string, () => RpcHttpResponse>>
 }
@@ -81,7 +82,10 @@ function preflight({ headers }: RpcHttpRequest): RpcHttpResponse {
 
 type GetPages = Omit<Pages<RpcHttpRequest>, 'post'>
 
-function answerGet(path: string, { isReady, notReady, condition, metrics, more }: GetPages): RpcHttpResponse {
+function answerGet(
+  path: string,
+  { isReady, notReady, condition, metrics, more }: GetPages,
+): RpcHttpResponse | Promise<RpcHttpResponse> {
   switch (path) {
     case '/': // health checks of load balancers
       return text(200, '')
@@ -90,7 +94,7 @@ function answerGet(path: string, { isReady, notReady, condition, metrics, more }
     case '/ready':
       return isReady() ? ready(condition?.()) : text(503, notReady, RETRY_AFTER)
     case '/metrics':
-      return { status: 200, headers: { 'content-type': 'text/plain; version=0.0.4' }, body: metrics() }
+      return metricsResponse(metrics)
     default:
       return more !== undefined && Object.hasOwn(more, path)
         ? (more[path] as () => RpcHttpResponse)()

@@ -24,7 +24,7 @@ const ROWS: readonly (readonly [title: string, names: RegExp])[] = [
   ['Control store', /^drover_control_/],
   ['WebSockets and subscriptions', /^drover_(websocket|subscription)_/],
   ['Gossip', /^drover_gossip_/],
-  ['Processes', /^drover_(process|build|datadir|tracing)_/],
+  ['Processes', /^drover_(build|datadir|thread|tracing)_/],
   ['Memory', /^drover_memory_/],
 ]
 
@@ -58,12 +58,16 @@ export function grafanaDashboard(metrics: readonly Metric[]) {
     ...layOut(overviewStats(), HEIGHT, 4),
     ...layOut(overviewCharts(), 2 * HEIGHT, 2),
   ]
-  const rows = ROWS.map(
-    ([title, names], i): Panel => ({
+  const sections = ROWS.map(([title, names]) => ({
+    title,
+    panels: metrics.filter(({ name }) => names.test(name)).map(metricPanel),
+  }))
+  const rows = [...sections, { title: 'Node.js runtime', panels: runtimeCharts() }].map(
+    ({ title, panels }, i): Panel => ({
       type: 'row',
       title,
       collapsed: true,
-      panels: layOut(metrics.filter(({ name }) => names.test(name)).map(metricPanel), 0, 3),
+      panels: layOut(panels, 0, 3),
       gridPos: { x: 0, y: 4 * HEIGHT + i, w: COLUMNS, h: 1 },
     }),
   )
@@ -161,9 +165,24 @@ function overviewCharts(): readonly Panel[] {
     ),
     chart(
       'CPU usage (cores)',
-      [[`rate(drover_process_cpu_seconds_total{${SELECTED}}[$__rate_interval])`, '{{instance}}']],
+      [[`rate(process_cpu_seconds_total{${SELECTED}}[$__rate_interval])`, '{{instance}}']],
       'none',
     ),
+  ]
+}
+
+/** Plots a selection of the standard series of the Prometheus client library. */
+function runtimeCharts(): readonly Panel[] {
+  const gauge = (title: string, name: string, unit: string): Panel =>
+    chart(title, [[`${name}{${SELECTED}}`, '{{instance}}']], unit)
+  const gcTime = `sum by (instance) (rate(nodejs_gc_duration_seconds_sum{${SELECTED}}[$__rate_interval]))`
+  return [
+    gauge('Resident memory', 'process_resident_memory_bytes', 'bytes'),
+    gauge('Open file descriptors', 'process_open_fds', 'none'),
+    chart('Uptime', [[`time() - process_start_time_seconds{${SELECTED}}`, '{{instance}}']], 's'),
+    gauge('Main thread heap usage', 'nodejs_heap_size_used_bytes', 'bytes'),
+    gauge('Main thread event loop lag (p99)', 'nodejs_eventloop_lag_p99_seconds', 's'),
+    chart('Main thread time in garbage collection', [[gcTime, '{{instance}}']], 'percentunit'),
   ]
 }
 

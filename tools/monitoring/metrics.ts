@@ -28,7 +28,7 @@ export function rolesWith(code: string): readonly Role[] {
 }
 
 const DECLARATION =
-  /\.(counter|gauge|histogram)\(\s*'(drover_[^']+)',\s*(['"`])((?:(?!\3).)*)\3(?:,\s*\{([^}]*)\})?/g
+  /\.(counter|gauge|additiveGauge|histogram)\(\s*'(drover_[^']+)',\s*(['"`])((?:(?!\3).)*)\3(?:,\s*[A-Z_]+)?(?:,\s*\{([^}]*)\})?/g
 const LABEL = /(\w+): (?:\[((?:\s*'[^']*',?)+)\s*\])?/g
 const EXCLUDED = /\.(test|contract)\.ts$|\/testing\/|\/gen\//
 
@@ -39,7 +39,12 @@ export function declaredMetrics(): readonly Metric[] {
     [...readFileSync(file, 'utf8').matchAll(DECLARATION)].map(
       ([, kind, name = '', , help = '', labels = '']): readonly [string, Metric] => [
         name,
-        { name, kind: kind as Metric['kind'], help, labels: labelsIn(labels) },
+        {
+          name,
+          kind: (kind === 'additiveGauge' ? 'gauge' : kind) as Metric['kind'],
+          help,
+          labels: labelsIn(labels),
+        },
       ],
     ),
   )

@@ -78,7 +78,7 @@ function readerOf(url: string): () => ReadonlyMap<string, number> | undefined {
       return undefined
     }
     return new Map([
-      ['drover_process_cpu_seconds_total', use.cpuSeconds],
+      ['process_cpu_seconds_total', use.cpuSeconds],
       ['drover_memory_anonymous_bytes', use.memoryBytes],
     ])
   }

@@ -7,7 +7,7 @@ import { installCommittedCore } from '#cli/shared/core.ts'
 import type { Home } from '#cli/shared/runtime.ts'
 import { openDirectory } from '#cli/shared/members.ts'
 import { silent } from '#io/logger.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createProcessMeter } from '#telemetry/node/process-meter.ts'
 import { openScope } from '#lib/scope.ts'
 import { createHerd } from '#gossip/testing/herd.ts'
 import { BOARD_BYTES } from '#store/progress/shared-status.ts'
@@ -43,7 +43,7 @@ async function cluster(folder: { dataPath?: string } = {}) {
     scope,
     transport: network,
     log: silent,
-    meter: createMeterRegistry(),
+    meter: createProcessMeter({ clock, log: silent, scope }),
     secret: at('').secret,
   } as unknown as Home
   const joiner = joinerFor({ join: ['a:1'], gossipListen: 'c:1', ...folder }, home) as Join
@@ -82,9 +82,9 @@ async function replicaIn(stage: Stage, options: object, withinMs: number) {
     },
     ...options,
   }
-  const shared = { board: new SharedArrayBuffer(BOARD_BYTES), meters: new SharedArrayBuffer(0) }
+  const board = new SharedArrayBuffer(BOARD_BYTES)
   const [joined] = await Promise.all([
-    joinAsReplica(given as never, { join: stage.joiner, shared }, stage.home),
+    joinAsReplica(given as never, { join: stage.joiner, board }, stage.home),
     stage.clock.advance(withinMs),
   ])
   return joined

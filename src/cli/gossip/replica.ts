@@ -9,7 +9,6 @@ import { openOwnChunks } from '#cli/snapshot/support/places.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { logTrouble } from '#io/logger.ts'
-import { sumShared } from '#telemetry/metrics/shared-meters.ts'
 import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
 import { olderBlocksIn, type OlderOptions } from '#replica/sync/backfill/options.ts'
 import type { CopyOptions } from '#replica/state-sync/options.ts'
@@ -40,7 +39,6 @@ const JOIN_POINT_GIVERS_MAX = 4
 const GENESIS_FILE = 'fetched-genesis.json'
 
 type Given = ReplicaOptions & CopyOptions & OlderOptions & BaseOptions & OverlayOptions
-type Shared = Readonly<Record<'board' | 'meters', SharedArrayBuffer>>
 type Filled = Pick<Given, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
 
 export interface Joined {
@@ -53,12 +51,12 @@ export interface Joined {
 /** @throws Fault door/* if all contacts refuse this replica, and those of Join */
 export async function joinAsReplica(
   given: Given,
-  { join, shared }: { readonly join: Join; readonly shared: Shared },
+  { join, board: boardMemory }: { readonly join: Join; readonly board: SharedArrayBuffer },
   home: Home,
 ): Promise<Joined> {
   const member = await join(
     { name: given.id, role: 'replica', link: given.link, isStarting: true },
-    pulseOf(shared, home),
+    pulseOf(home),
   )
   const { knowledge } = member
   const untilMs = home.clock.nowMs() + (given.join.length > 0 ? LEVEL_MS : 0)
@@ -83,8 +81,8 @@ export async function joinAsReplica(
     }
   }
   const tell = tellFound(home.scope)
-  const board = createBoard(shared.board)
-  const copied = (): number => sumShared(shared.meters)('drover_replica_state_sync_progress_ratio') ?? 0
+  const board = createBoard(boardMemory)
+  const copied = (): number => home.meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
   const hasCopier = findsState || given.stateSync || given.stateFrom.length > 0
   let share = 0
   member.watch(() => member.announce({ isStarting: board.isReady() ? undefined : true }))
@@ -200,17 +198,16 @@ async function waitFor<T>(
   }
 }
 
-/** The other threads count in shared meters anyway, so a request costs nothing more. */
-function pulseOf({ meters }: Shared, { clock }: Home): () => Pulse {
+/** Derives the health report from the worker threads' metrics, which are up to a second old. */
+function pulseOf({ clock, meter }: Home): () => Pulse {
   let last = { atMs: clock.nowMs(), calls: 0, load: 0 }
   return () => {
-    const sum = sumShared(meters)
-    const [atMs, calls] = [clock.nowMs(), sum('drover_replica_calls_total') ?? 0]
+    const [atMs, calls] = [clock.nowMs(), meter.threadTotal('drover_replica_calls_total') ?? 0]
     const seconds = (atMs - last.atMs) / 1_000
     if (seconds >= 1) last = { atMs, calls, load: Math.round((calls - last.calls) / seconds) }
     return {
-      head: sum('drover_replica_head_block'),
-      generation: sum('drover_replica_generation'),
+      head: meter.threadTotal('drover_replica_head_block'),
+      generation: meter.threadTotal('drover_replica_generation'),
       load: last.load,
     }
   }

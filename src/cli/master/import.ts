@@ -18,7 +18,6 @@ import { createRandom } from '#io/node/random/random.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { OptionTable } from '#lib/options.ts'
-import { sharedMetersBytes } from '#telemetry/metrics/shared-meters.ts'
 import { openFeedSink, openNoSink } from '#master/import/feed-sink.ts'
 import { importChain, type ImportProgress } from '#master/import/importer.ts'
 import { masterLimits } from '#master/limits.ts'
@@ -101,7 +100,6 @@ export const importCommand = defineCommand({
     await runTask('import', async (scope, stop) => {
       const file = await openReadable(path)
       scope.defer(() => file.close())
-      const meters = new SharedArrayBuffer(sharedMetersBytes(1))
       const channel = new MessageChannel()
       const dataPath = values.dataPath ?? `${path}.store`
       await startThread(scope, {
@@ -110,8 +108,6 @@ export const importCommand = defineCommand({
         data: {
           options: { ...values, dataPath },
           follower: channel.port2,
-          meters,
-          region: 0,
           durable: false,
         },
         transfer: [channel.port2],

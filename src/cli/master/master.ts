@@ -23,7 +23,6 @@ import { kafkaLimits } from '#feed/kafka/limits.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { silent } from '#io/logger.ts'
-import { renderSharedMeters, sharedCells, sharedMetersBytes } from '#telemetry/metrics/shared-meters.ts'
 import { createAskApart, createBriefCalls } from '#master/client/brief-calls.ts'
 import { createEngineClient, type EngineClient } from '#master/client/engine-client.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
@@ -47,9 +46,6 @@ import { masterSnapshotOptions, restoreMaster, restoreMastersClient } from '#cli
 import { kindOfPlace } from '#cli/snapshot/support/places.ts'
 
 const JWT_SECRET_BYTES = 32
-/** Regions of the meters that the two threads share. */
-const FOLLOWER_REGION = 0
-const EXECUTOR_REGION = 1
 
 export const masterCommand = defineCommand({
   name: 'master',
@@ -87,8 +83,7 @@ export const masterCommand = defineCommand({
     ...gossipLimits,
   },
   async run({ values }) {
-    const meters = new SharedArrayBuffer(sharedMetersBytes(2))
-    const home = createHome(values.id, values, sharedCells(meters, FOLLOWER_REGION))
+    const home = createHome(values.id, values)
     const { log, clock, random, transport, secret, scope } = home
     const genesis = values.genesisPath === undefined ? undefined : readGenesis(values.genesisPath)
     if (genesis === undefined) refuseTrie(values)
@@ -130,7 +125,7 @@ export const masterCommand = defineCommand({
       refuseOpen(`${values.host}:${values.port}`, secret)
       const operators = createOperatorPort(secret, {
         random,
-        renderMetrics: () => renderSharedMeters(meters),
+        renderMetrics: () => home.meter.render(),
         maintenance: () => started?.maintenance,
         fencing: () => started?.fencing(),
       })
@@ -145,13 +140,15 @@ export const masterCommand = defineCommand({
 
       const channel = new MessageChannel()
       const entry = new URL('./workers/executor.ts', import.meta.url)
-      const startExecutor = () =>
-        startThread(scope, {
+      const startExecutor = () => {
+        const meterPort = home.meter.connectThread()
+        return startThread(scope, {
           name: 'executor',
           entry,
-          data: { options: values, follower: channel.port2, meters, region: EXECUTOR_REGION },
-          transfer: [channel.port2],
+          data: { options: values, follower: channel.port2, meterPort },
+          transfer: [channel.port2, meterPort],
         })
+      }
       // With snapshots it waits for the feed, which says whether the store must be restored first.
       let isRestored = values.snapshots.length === 0
       if (isRestored) await startExecutor()

@@ -1,7 +1,7 @@
 /**
  * Starts and connects the threads of one replica: the applier, the copier, the compute threads and the answer threads.
  * Each answer thread has its own link, a mailbox to the applier, one to the queue of heavy calls, and a
- * region of the meters. When an answer thread is replaced in order, it keeps answering until its successor
+ * port for its metrics. When an answer thread is replaced in order, it keeps answering until its successor
  * listens on the same port, so no request is refused.
  */
 import { availableParallelism } from 'node:os'
@@ -13,8 +13,6 @@ import { Fault } from '#lib/fault.ts'
 import type { PortClaim } from '#io/node/net/port-claim.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import type { Scope } from '#lib/scope.ts'
-import { leaveRegion, sharedCells, sharedMetersBytes } from '#telemetry/metrics/shared-meters.ts'
-import { BOARD_BYTES } from '#store/progress/shared-status.ts'
 import {
   CANCELLED_BYTES,
   type ComputeAsk,
@@ -46,7 +44,7 @@ export interface ReplicaThreadsOptions {
   readonly clientVersion: string
   readonly port: Pick<PortClaim, 'port' | 'canShare'>
   readonly memory: SharedArrayBuffer
-  readonly shared: Shared
+  readonly board: SharedArrayBuffer
   readonly cold: ColdState | undefined
 }
 
@@ -65,50 +63,47 @@ export async function startReplicaThreads(
   const parts = { clock, log, restarts: countRestarts(clock) }
   // Users' heavy calls run there: one that needs too much memory must not end the process, however often it comes.
   const patiently = { clock, log, restarts: countRestarts(clock, Number.POSITIVE_INFINITY) }
-  const { replica, shared } = options
+  const { replica, board } = options
   const streams = options.port.canShare ? rpcThreads(replica) : 1
   const queue = createComputeQueue(replica, { clock, log, meter, supply: options.cold?.supply })
   emptyTraceSpools(replica)
-  const pool = createPool(shared, scope)
+  const pool = createPool(scope)
 
   // All threads start in parallel, which takes a third of the time. But the writer must open the store first
   // (store/lmdb), so the others wait for its message.
-  const { region } = shared.takeRegion()
-  const data = {
-    options: replica,
-    board: shared.board,
-    meters: shared.meters,
-    region,
-    memory: options.memory,
-  } satisfies ApplierThreadData
+  const data = { options: replica, board, memory: options.memory }
+  const holdWriter = (plan: Omit<ThreadPlan, 'data'>, copierPort?: MessagePort): Thread => {
+    const meterPort = meter.connectThread()
+    return holdThread(scope, {
+      ...plan,
+      data: { ...data, meterPort, copier: copierPort } satisfies ApplierThreadData,
+      transfer: copierPort ? [meterPort, copierPort] : [meterPort],
+    })
+  }
   const takesState = wantsCopier(replica) || replica.found?.state !== undefined
   const copier =
     takesState || usesSnapshots(replica)
-      ? holdThread(scope, {
+      ? holdWriter({
           name: 'copier',
           entry: threadFile('copier'),
           resourceLimits: { maxYoungGenerationSizeMb: COPIER_YOUNG_MB },
-          data: { ...data, region: shared.takeRegion().region },
         })
       : undefined
-  const transfer = copier && takesState ? [portTo(copier)] : []
-  const applier = holdThread(scope, {
-    name: 'applier',
-    entry: threadFile('applier'),
-    data: { ...data, copier: transfer[0] },
-    transfer,
-  })
+  const applier = holdWriter(
+    { name: 'applier', entry: threadFile('applier') },
+    copier && takesState ? portTo(copier) : undefined,
+  )
   await copier?.started // the writer of the copy
 
-  const beginComputer = (): Promise<Thread> => pool.begin((at) => computerPlan(options, queue, shared, at))
+  const beginComputer = (): Promise<Thread> =>
+    pool.begin(() => computerPlan(options, queue, meter.connectThread()))
   const begin = (slot: number, isFree: boolean): Promise<Thread> =>
-    pool.begin((at) => {
+    pool.begin(() => {
       const link = { address: streamAddress(replica.link, slot), streams, isFree }
       return answererPlan({
         options,
         queue,
-        shared,
-        region: at,
+        meterPort: meter.connectThread(),
         link,
         applier: portTo(applier),
         copier: copier && portTo(copier),
@@ -166,53 +161,21 @@ interface Planned extends ThreadPlan {
   readonly gone: () => void
 }
 
-interface Shared {
-  readonly board: SharedArrayBuffer
-  readonly meters: SharedArrayBuffer
-  /** Meters of the calling thread. */
-  cells(): ReturnType<typeof sharedCells>
-  takeRegion(): { readonly region: number; leave(): void }
-}
-
-/** A thread that can be replaced needs two regions, because the old and the new thread overlap. */
-export function shareThings(replica: ThreadCounts): Shared {
-  const regions = 3 + 2 * rpcThreads(replica) + 2 * replica.computeThreads
-  const meters = new SharedArrayBuffer(sharedMetersBytes(regions))
-  const free = Array.from({ length: regions }, (_, i) => regions - 1 - i)
-  const takeRegion: Shared['takeRegion'] = () => {
-    const region = free.pop()
-    if (region === undefined) throw new Fault('thread/failed', 'too many threads end at once')
-    const leave = (): void => {
-      leaveRegion(meters, region)
-      free.push(region)
-    }
-    return { region, leave }
-  }
-  return {
-    board: new SharedArrayBuffer(BOARD_BYTES),
-    meters,
-    takeRegion,
-    cells: () => sharedCells(meters, takeRegion().region),
-  }
-}
-
 /** Tracks the running threads and ends them with the scope. */
-function createPool(shared: Shared, scope: Scope) {
+function createPool(scope: Scope) {
   const alive = new Set<Thread>()
   scope.defer(async () => {
     for (const thread of alive) thread.stop()
     await Promise.all([...alive].map(({ gone }) => gone))
   })
   return {
-    async begin(plan: (region: number) => Planned): Promise<Thread> {
+    async begin(plan: () => Planned): Promise<Thread> {
       scope.signal.throwIfAborted() // a closing scope would not end a new thread
-      const { region, leave } = shared.takeRegion()
-      const planned = plan(region)
+      const planned = plan()
       const thread = openThread(planned)
       alive.add(thread)
       void thread.gone.then(() => {
         alive.delete(thread)
-        leave()
         planned.gone()
       })
       await thread.started
@@ -225,27 +188,30 @@ function createPool(shared: Shared, scope: Scope) {
 function answererPlan({
   options,
   queue,
-  shared,
-  region,
+  meterPort,
   link,
   applier,
   copier,
 }: {
   readonly options: ReplicaThreadsOptions
   readonly queue: ComputeQueue
-  readonly shared: Shared
-  readonly region: number
+  readonly meterPort: MessagePort
   readonly link: AnswererThreadData['link']
   readonly applier: MessagePort
   readonly copier: MessagePort | undefined
 }): Planned {
-  const { replica, clientVersion, memory, port } = options
+  const { replica, clientVersion, board, memory, port } = options
   const heavy = replica.computeThreads > 0 ? new MessageChannel() : undefined
   const cold = options.cold?.connect()
   const remove = heavy && queue.addAnswerer(createMailbox<ComputeReply, ComputeAsk>(heavy.port1))
   const data = {
     options: { ...replica, port: port.port },
-    ...{ clientVersion, board: shared.board, memory, meters: shared.meters, region, applier, link },
+    clientVersion,
+    board,
+    memory,
+    meterPort,
+    applier,
+    link,
     compute: heavy?.port2,
     cold,
     copier,
@@ -255,7 +221,7 @@ function answererPlan({
     name: `answerer at ${link.address}`,
     entry: threadFile('answerer'),
     data,
-    transfer: [applier, copier, heavy?.port2, cold].filter((one) => one !== undefined),
+    transfer: [meterPort, applier, copier, heavy?.port2, cold].filter((one) => one !== undefined),
     gone() {
       remove?.()
       heavy?.port1.close()
@@ -264,10 +230,9 @@ function answererPlan({
 }
 
 function computerPlan(
-  { replica, clientVersion, cold: state }: ReplicaThreadsOptions,
+  { replica, clientVersion, board, cold: state }: ReplicaThreadsOptions,
   queue: ComputeQueue,
-  shared: Shared,
-  region: number,
+  meterPort: MessagePort,
 ): Planned {
   const { port1, port2 } = new MessageChannel()
   const cancelled = new SharedArrayBuffer(CANCELLED_BYTES)
@@ -278,9 +243,14 @@ function computerPlan(
     entry: threadFile('computer'),
     data: {
       options: replica,
-      ...{ clientVersion, board: shared.board, meters: shared.meters, region, cancelled, queue: port2, cold },
+      clientVersion,
+      board,
+      meterPort,
+      cancelled,
+      queue: port2,
+      cold,
     } satisfies ComputerThreadData,
-    transfer: [port2, ...(cold ? [cold] : [])],
+    transfer: [meterPort, port2, ...(cold ? [cold] : [])],
     resourceLimits: { maxOldGenerationSizeMb: COMPUTER_HEAP_MB, maxYoungGenerationSizeMb: COMPUTER_YOUNG_MB },
     started(thread) {
       const box = createMailbox<ComputeOrder, ComputeNews>(port1)

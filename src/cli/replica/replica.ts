@@ -10,7 +10,7 @@ import { joinerFor } from '#cli/gossip/join.ts'
 import { joinAsReplica } from '#cli/gossip/replica.ts'
 import { type ReplicaOrder, takeOrders } from './replica-orders.ts'
 import { startColdState } from './cold-state.ts'
-import { shareThings, startReplicaThreads } from './replica-threads.ts'
+import { startReplicaThreads } from './replica-threads.ts'
 import { wantsCopier } from './state-copy.ts'
 import { traceOptions } from '#cli/shared/traces.ts'
 import { refuseOpen } from '#net/listen.ts'
@@ -37,6 +37,7 @@ import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { claimOwnChunks, kindOfPlace, usesSnapshots } from '#cli/snapshot/support/places.ts'
 import { baseOptions, OVERLAY } from '#snapshot/options.ts'
+import { BOARD_BYTES } from '#store/progress/shared-status.ts'
 
 /** Mostly for the sync of the store, without which a reboot loses it. */
 const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
@@ -92,8 +93,8 @@ export const replicaCommand = defineCommand({
   },
   async run({ values }) {
     checkPart(values)
-    const shared = shareThings(values)
-    const home = createHome(values.id, values, shared.cells())
+    const board = new SharedArrayBuffer(BOARD_BYTES)
+    const home = createHome(values.id, values)
     const { log, scope } = home
     const join = joinerFor(values, home)
     const whole = join === undefined ? checked(values) : undefined
@@ -107,7 +108,7 @@ export const replicaCommand = defineCommand({
       scope.defer(() => claim.release())
       if (!claim.canShare)
         log.warn('this system does not share a port among threads: one answer thread', { port: claim.port })
-      const joined = join && (await joinAsReplica(values, { join, shared }, home))
+      const joined = join && (await joinAsReplica(values, { join, board }, home))
       const replica = { ...(whole ?? checked({ ...values, ...joined?.options })), found: joined?.found() }
       if (
         replica.snapshots.length > 0 ||
@@ -126,7 +127,7 @@ export const replicaCommand = defineCommand({
           ...{ replica, clientVersion: `drover/v${ownRelease()}`, port: claim },
           ...{
             memory,
-            shared,
+            board,
             cold: startColdState(replica, home, joined && (() => joined.found().masters)),
           },
         },

@@ -1,4 +1,4 @@
-/** What this process takes of its machine, in its own `/metrics`. */
+/** Process metrics that the standard `process_*` series lack: version, anonymous memory and disk usage. */
 import { folderBytes, ownUse } from '#io/node/process/use.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Meter } from '#io/meter.ts'
@@ -8,33 +8,26 @@ const READ_EVERY_MS = 1_000
 /** A folder may hold thousands of files. */
 const FOLDER_EVERY_MS = 15_000
 
-/** @param dataPath the process's folder, where it has one */
+/** Updates the gauges until the signal is aborted. @param dataPath the data directory, if the process has one */
 export async function measureProcess(
   dataPath: string | undefined,
   { clock, meter }: { readonly clock: Clock; readonly meter: Meter },
   signal: AbortSignal,
 ): Promise<void> {
-  const cpu = meter.counter('drover_process_cpu_seconds_total', 'CPU time, user and system.')
   const memory = meter.gauge(
     'drover_memory_anonymous_bytes',
     'Anonymous resident memory: RSS without file-backed pages, such as the memory-mapped store.',
   )
   const disk = meter.gauge('drover_datadir_size_bytes', 'Data directory size on disk.')
-  const started = meter.gauge('drover_process_start_time_seconds', 'Process start time, as a Unix timestamp.')
-  started.set(Math.round(clock.wallMs() / 1_000))
   const release = ownRelease()
   meter
     .gauge('drover_build_info', 'Drover version: always 1, with the version as a label.', {
       version: [release],
     })
     .set(1, { version: release })
-  let cpuSeconds = 0
   let folderMs = Number.NEGATIVE_INFINITY
   while (!signal.aborted) {
-    const use = ownUse()
-    cpu.add(use.cpuSeconds - cpuSeconds)
-    cpuSeconds = use.cpuSeconds
-    memory.set(use.memoryBytes)
+    memory.set(ownUse().memoryBytes)
     if (dataPath !== undefined && clock.nowMs() - folderMs >= FOLDER_EVERY_MS) {
       folderMs = clock.nowMs()
       disk.set(await folderBytes(dataPath))

@@ -17,11 +17,7 @@ import { reserveDescriptors } from '#io/node/process/descriptors.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
-import {
-  createMeterRegistry,
-  type MeterCells,
-  type MeterRegistry,
-} from '#telemetry/metrics/meter-registry.ts'
+import { createProcessMeter, type ProcessMeter } from '#telemetry/node/process-meter.ts'
 import type { HttpServer } from '#io/net/http.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
@@ -36,8 +32,7 @@ export interface Home {
   readonly clock: Clock
   readonly random: Random
   readonly transport: Transport
-  /** Of this process, or of its main thread where the threads share their meters. */
-  readonly meter: MeterRegistry
+  readonly meter: ProcessMeter
   /** The cluster's, where there is one. */
   readonly secret: string | undefined
   readonly scope: Scope
@@ -48,18 +43,18 @@ export interface Home {
 /**
  * Also installs the core, which hashes, in this thread.
  * @param name of the process in its log
- * @param cells of the main thread, where threads share their meters
  * @throws Fault options/secret, options/tls
  */
 export function createHome(
   name: string,
   settings: LogSettings & HttpSettings & SecretSettings & TlsSettings & { readonly dataPath?: string },
-  cells?: MeterCells,
 ): Home {
   installCommittedCore()
   const scope = openScope(name)
   const server = httpServerFor(settings)
-  const [clock, meter] = [createClock(), createMeterRegistry(cells)]
+  const clock = createClock()
+  const log = loggerFor(name, settings)
+  const meter = createProcessMeter({ clock, log, scope })
   scope.spawn('measure this process', (signal) => measureProcess(settings.dataPath, { clock, meter }, signal))
   const addon = loadAddon()
   if (addon !== undefined) {
@@ -67,7 +62,7 @@ export function createHome(
     reserveDescriptors(addon)
   }
   return {
-    log: loggerFor(name, settings),
+    log,
     clock,
     random: createRandom(),
     transport: transportFor(settings),

@@ -15,7 +15,7 @@ import { createRandom } from '#io/node/random/random.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Compress } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createProcessMeter } from '#telemetry/node/process-meter.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { Random } from '#io/random.ts'
 import type { TrimmableLog } from '#io/record-log/record-log.ts'
@@ -69,7 +69,7 @@ export function runRounds(values: Settings, round: (task: Task) => Promise<void>
   }
   return runTask('snapshot', async (whole, stop) => {
     const repository = await openOnePlace(values, whole.signal)
-    const meter = createMeterRegistry()
+    const meter = createProcessMeter({ clock: parts.clock, log: parts.log, scope: whole })
     const metrics = values.metricsPort === undefined ? undefined : createRoundMetrics(meter)
     await metrics?.measureNewest(repository)
     await serveMetrics(values, { meter, log: parts.log, scope: whole })

@@ -1,10 +1,10 @@
 /** Metrics of a control store member. */
-import type { MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { RenderMetrics, ScrapableMeter } from '#io/meter.ts'
 import { totalBytes } from './disk/snapshots.ts'
 import type { Member } from './member/member.ts'
 
-/** Gives a function that reads the member and renders all meters. */
-export function controlMetrics(member: Member, meter: MeterRegistry): () => string {
+/** Returns a function that updates the member's gauges and renders all metrics. */
+export function controlMetrics(member: Member, meter: ScrapableMeter): RenderMetrics {
   const leader = meter.gauge(
     'drover_control_leader_id',
     'Raft leader ID, as seen by this member, or 0 if there is none.',

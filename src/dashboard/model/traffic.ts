@@ -67,7 +67,7 @@ function methodIn(labels: string): string {
 
 export function costOf(readings: Readings): Cost | null {
   const memoryBytes = readings.value('drover_memory_anonymous_bytes')
-  const cpuSeconds = readings.grown('drover_process_cpu_seconds_total')
+  const cpuSeconds = readings.grown('process_cpu_seconds_total')
   if (memoryBytes === null) return null
   return {
     cores: cpuSeconds === null ? null : cpuSeconds / Math.max(1, readings.seconds()),

@@ -1,15 +1,15 @@
 /** GET pages of the feed host for operators: /live, and /metrics with the state of the log at that moment. */
 import type { HttpHandler } from '#io/net/http.ts'
-import type { MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { RenderMetrics, ScrapableMeter } from '#io/meter.ts'
 import { createMetricsPages } from '#telemetry/metrics/pages.ts'
 import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
 
-export function createFeedHostPages(log: SegmentedLog, meter: MeterRegistry): HttpHandler {
+export function createFeedHostPages(log: SegmentedLog, meter: ScrapableMeter): HttpHandler {
   const first = meter.gauge('drover_feed_host_first_position', 'Oldest retained position.')
   const next = meter.gauge('drover_feed_host_next_position', 'Next append position.')
   const bytes = meter.gauge('drover_feed_host_log_size_bytes', 'Log size, across all segments.')
   const segments = meter.gauge('drover_feed_host_segments', 'Log segments.')
-  const metrics = (): string => {
+  const metrics: RenderMetrics = () => {
     const all = log.segments()
     first.set(log.bounds().first)
     next.set(log.bounds().next)

@@ -9,7 +9,7 @@ export type EventMetrics = ReturnType<typeof createEventMetrics>
 
 export function createEventMetrics(meter: Meter) {
   return {
-    connections: meter.gauge('drover_websocket_connections', 'Open WebSocket connections.'),
+    connections: meter.additiveGauge('drover_websocket_connections', 'Open WebSocket connections.'),
     disconnects: meter.counter(
       'drover_websocket_disconnects_total',
       'WebSocket connections closed by the server, by reason.',
@@ -17,7 +17,7 @@ export function createEventMetrics(meter: Meter) {
         reason: CLOSE_REASONS,
       },
     ),
-    subscriptions: meter.gauge('drover_subscription_active', 'Active subscriptions to chain events.'),
+    subscriptions: meter.additiveGauge('drover_subscription_active', 'Active subscriptions to chain events.'),
     notifications: meter.counter(
       'drover_subscription_notifications_total',
       'Subscription notifications sent.',

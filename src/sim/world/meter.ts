@@ -1,9 +1,10 @@
 /** A Meter that counts nothing. No checker needs metrics, and they would take a tenth of a run's time. */
-import type { MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { ScrapableMeter } from '#io/meter.ts'
 
-export const uncounted: MeterRegistry = {
+export const uncounted: ScrapableMeter = {
   counter: () => ({ add: () => {} }),
   gauge: () => ({ set: () => {} }),
+  additiveGauge: () => ({ set: () => {} }),
   histogram: () => ({ observe: () => {} }),
   render: () => '',
 }

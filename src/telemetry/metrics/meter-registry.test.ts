@@ -1,62 +1,68 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createMeterRegistry } from './meter-registry.ts'
+import { createMeterRegistry, type MeterRegistry } from './meter-registry.ts'
 
-test('a series is its labels, whichever object says them', () => {
+const samples = (meter: MeterRegistry): readonly string[] => meter.render().trimEnd().split('\n')
+
+test('a series is identified by its label values, not by the labels object', () => {
   const meter = createMeterRegistry()
-  const counter = meter.counter('drover_test_calls_total', 'Calls.', {
-    method: ['eth_call', 'a "quoted" \\ one'],
-  })
-  const kept = { method: 'eth_call' } as const
-  counter.add(2, kept)
-  counter.add(3, kept)
+  const counter = meter.counter('calls_total', 'Calls.', { method: ['eth_call', 'eth_getLogs'] })
+  const reused = { method: 'eth_call' } as const
+  counter.add(2, reused)
+  counter.add(5, { method: 'eth_getLogs' })
+  counter.add(3, reused)
   counter.add(4, { method: 'eth_call' })
-  counter.add(5, { method: 'a "quoted" \\ one' })
-  meter.gauge('drover_test_head_block', 'Head.').set(7)
-  assert.equal(
-    meter.render(),
-    [
-      '# HELP drover_test_calls_total Calls.',
-      '# TYPE drover_test_calls_total counter',
-      'drover_test_calls_total{method="eth_call"} 9',
-      'drover_test_calls_total{method="a \\"quoted\\" \\\\ one"} 5',
-      '# HELP drover_test_head_block Head.',
-      '# TYPE drover_test_head_block gauge',
-      'drover_test_head_block 7',
-      '',
-    ].join('\n'),
-  )
+  assert.deepEqual(samples(meter), [
+    'calls_total{method="eth_call"} 9',
+    'calls_total{method="eth_getLogs"} 5',
+  ])
 })
 
-test('a counter is 0 before it counts, for each known label, so that its first event is an increase', () => {
+test('counters start at 0 for every label value, and gauges appear when they are first set', () => {
   const meter = createMeterRegistry()
-  meter.counter('drover_test_refused_blocks_total', 'Refused.')
-  const alarms = meter.counter('drover_test_alarms_total', 'Alarms.', { reason: ['long', 'alone'] })
-  meter.gauge('drover_test_rank', 'A rank of 0 would say something.')
-  const samples = () =>
-    meter
-      .render()
-      .split('\n')
-      .filter((line) => !line.startsWith('#') && line !== '')
-  assert.deepEqual(samples(), [
-    'drover_test_refused_blocks_total 0',
-    'drover_test_alarms_total{reason="long"} 0',
-    'drover_test_alarms_total{reason="alone"} 0',
+  meter.counter('blocks_total', 'Blocks.')
+  meter.counter('lookups_total', 'Lookups.', { outcome: ['hit', 'miss'] })
+  const rank = meter.gauge('rank', 'Rank.')
+  assert.deepEqual(samples(meter), [
+    'blocks_total 0',
+    'lookups_total{outcome="hit"} 0',
+    'lookups_total{outcome="miss"} 0',
   ])
-  alarms.add(1, { reason: 'alone' })
-  assert.equal(samples().at(-1), 'drover_test_alarms_total{reason="alone"} 1')
+  rank.set(7)
+  assert.equal(samples(meter).at(-1), 'rank 7')
 })
 
-test('a bucket counts what is at or below its bound', () => {
+test('a histogram bucket counts the observations at or below its bound', () => {
   const meter = createMeterRegistry()
-  const times = meter.histogram('drover_test_call_seconds', 'Time.', [0.1, 1])
-  for (const seconds of [0.05, 0.1, 0.5, 1, 2]) times.observe(seconds, { method: 'eth_call' })
-  const lines = meter.render().split('\n').slice(2, -1)
-  assert.deepEqual(lines, [
-    'drover_test_call_seconds_bucket{method="eth_call",le="0.1"} 2',
-    'drover_test_call_seconds_bucket{method="eth_call",le="1"} 4',
-    'drover_test_call_seconds_bucket{method="eth_call",le="+Inf"} 5',
-    'drover_test_call_seconds_sum{method="eth_call"} 3.65',
-    'drover_test_call_seconds_count{method="eth_call"} 5',
+  const duration = meter.histogram('call_seconds', 'Time.', [0.25, 1], { method: ['eth_call'] })
+  for (const seconds of [0.125, 0.25, 0.5, 1, 2]) duration.observe(seconds, { method: 'eth_call' })
+  assert.deepEqual(samples(meter), [
+    'call_seconds_bucket{method="eth_call",le="0.25"} 2',
+    'call_seconds_bucket{method="eth_call",le="1"} 4',
+    'call_seconds_bucket{method="eth_call",le="+Inf"} 5',
+    'call_seconds_sum{method="eth_call"} 3.875',
+    'call_seconds_count{method="eth_call"} 5',
   ])
+})
+
+test('fractional counters add up to the same total in any order', () => {
+  const totalOf = (values: readonly number[]): string => {
+    const total = createMeterRegistry()
+    const parts = values.map((value) => {
+      const thread = createMeterRegistry()
+      thread.counter('busy_seconds_total', 'Busy.').add(value)
+      return thread.snapshot()
+    })
+    for (const part of parts) total.absorb(part)
+    return total.render()
+  }
+  assert.equal(totalOf([0.1, 0.2, 0.3]), totalOf([0.3, 0.2, 0.1]))
+})
+
+test('an unbounded label trips an assertion', () => {
+  const methods: readonly string[] = []
+  const calls = createMeterRegistry().counter('calls_total', 'Calls.', { method: methods })
+  assert.throws(() => {
+    for (let i = 0; i < 10_000; i++) calls.add(1, { method: String(i) })
+  }, /closed sets/)
 })

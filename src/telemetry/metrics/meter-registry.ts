@@ -1,139 +1,190 @@
 /**
- * The one implementation of Meter: counts in memory and renders Prometheus' text exposition format 0.0.4. A series is found by the
- * identity of its labels where the caller keeps them, so that counting a request builds no text.
+ * An in-memory Meter. Every thread records into one, and so do unit tests. Recording is a cached lookup by the
+ * identity of the labels object, followed by an addition, which makes it cheap enough for every request.
+ * Aggregation and the Prometheus format are left to telemetry/node/prometheus.ts.
  */
 import { assert } from '#lib/assert.ts'
-import type { Labels, LabelSets, Meter } from '#io/meter.ts'
+import type { Labels, LabelSets, ScrapableMeter } from '#io/meter.ts'
 
-export interface MeterRegistry extends Meter {
+export interface MeterRegistry extends ScrapableMeter {
+  /** Copies the current values into plain data that can be posted to another thread. */
+  snapshot(): MetricsSnapshot
+  /** Adds the counters and histograms of a snapshot to this registry, and ignores its gauges. */
+  absorb(snapshot: MetricsSnapshot): void
+  /** Lists the samples, one on each line, for tests to match against. */
   render(): string
 }
 
-export type MetricType = 'counter' | 'gauge' | 'histogram'
+export type MetricsSnapshot = readonly MetricSnapshot[]
 
-/** One number of one series. */
-export interface Cell {
-  value: number
+export interface MetricSnapshot extends Descriptor {
+  readonly series: readonly Series[]
 }
 
-/** Where the numbers of a registry live: in its own memory, or where other threads see them too (shared-meters.ts). */
-export interface MeterCells {
-  declare(name: string, help: string, type: MetricType): void
-  /** @param key name and labels, as they are rendered */
-  cell(name: string, key: string): Cell
+interface Descriptor {
+  readonly name: string
+  readonly help: string
+  readonly type: 'counter' | 'gauge' | 'histogram'
+  /** How the values of several threads are combined. */
+  readonly aggregator: 'sum' | 'max'
+  /** Upper bounds of a histogram's buckets, without +Inf. */
+  readonly buckets?: readonly number[]
 }
-
-/** Label combinations of one metric; over it a new one is a bug (labels come from closed sets). */
-const SERIES_MAX = 1_000
-
-const OWN_CELLS: MeterCells = { declare: () => {}, cell: () => ({ value: 0 }) }
 
 interface Series {
-  readonly name: string
-  readonly cells: Map<string, Cell>
+  readonly labels: Labels
+  /** The value of a counter or gauge, or the sum of a histogram's observations. */
+  value: number
+  /** Observations in each bucket of a histogram, including +Inf. Not cumulative. */
+  readonly counts: number[]
 }
 
-export function createMeterRegistry(source: MeterCells = OWN_CELLS): MeterRegistry {
-  const metrics = new Map<string, { help: string; type: MetricType; series: Series }>()
+/** Label combinations of one metric. Labels come from closed sets, so more than this is a bug. */
+const SERIES_MAX = 1_000
+/**
+ * Snapshots round cumulative values to a multiple of 2^-20, so that adding them is exact in any order. Otherwise a
+ * total could fall by a rounding error when a thread exits, and Prometheus would read that as a counter reset.
+ */
+const STEPS_PER_UNIT = 2 ** 20
+const NO_LABELS: Labels = {}
 
-  const declare = (name: string, help: string, type: MetricType): Series => {
-    const known = metrics.get(name)
-    if (known !== undefined) {
-      assert(known.type === type, `the metric ${name} is declared with one type`)
-      return known.series
-    }
-    const series: Series = { name, cells: new Map() }
-    metrics.set(name, { help, type, series })
-    source.declare(name, help, type)
-    return series
+/** Creates an empty registry. Declaring a metric twice returns the same series. */
+export function createMeterRegistry(): MeterRegistry {
+  const metrics = new Map<string, Metric>()
+  const declare = (descriptor: Descriptor): Metric => {
+    const metric = metrics.get(descriptor.name) ?? new Metric(descriptor)
+    assert(metric.descriptor.type === descriptor.type, `the metric ${descriptor.name} has only one type`)
+    metrics.set(descriptor.name, metric)
+    return metric
   }
-  const cell = ({ name, cells }: Series, key: string): Cell => {
-    let found = cells.get(key)
-    if (found === undefined) {
-      assert(cells.size < SERIES_MAX, 'labels come from closed sets')
-      found = source.cell(name, key)
-      cells.set(key, found)
-    }
-    return found
+  const gauge = (name: string, help: string, aggregator: Descriptor['aggregator']) => {
+    const metric = declare({ name, help, type: 'gauge', aggregator })
+    return { set: (value: number, labels?: Labels) => void (metric.series(labels).value = value) }
   }
-  /** @param known labels of the series that are there from now on */
-  const declareSeries = (name: string, help: string, type: MetricType, known: readonly Labels[]) => {
-    const series = declare(name, help, type)
-    for (const labels of known) cell(series, name + text(labels))
-    return byLabels((labels) => cell(series, name + text(labels)))
-  }
+  const snapshot = (): MetricsSnapshot => [...metrics.values()].map((metric) => metric.snapshot())
 
   return {
-    counter(name: string, help: string, labels: LabelSets = {}) {
-      const find = declareSeries(name, help, 'counter', everyChoice(labels))
-      return { add: (n: number, chosen?: Labels) => void (find(chosen).value += n) }
+    counter(name: string, help: string, labelSets: LabelSets = {}) {
+      const metric = declare({ name, help, type: 'counter', aggregator: 'sum' })
+      for (const labels of combinations(labelSets)) metric.series(labels)
+      return { add: (n: number, labels?: Labels) => void (metric.series(labels).value += n) }
     },
-    gauge(name: string, help: string) {
-      const find = declareSeries(name, help, 'gauge', [])
-      return { set: (value: number, chosen?: Labels) => void (find(chosen).value = value) }
-    },
-    histogram(name, help, buckets) {
-      const series = declare(name, help, 'histogram')
-      const bounds = Float64Array.of(...buckets, Infinity)
-      const find = byLabels((labels) => ({
-        below: [...buckets.map(String), '+Inf'].map((le) =>
-          cell(series, `${name}_bucket${text({ ...labels, le })}`),
-        ),
-        sum: cell(series, `${name}_sum${text(labels)}`),
-        count: cell(series, `${name}_count${text(labels)}`),
-      }))
+    gauge: (name: string, help: string) => gauge(name, help, 'max'),
+    additiveGauge: (name, help) => gauge(name, help, 'sum'),
+    histogram(name: string, help: string, buckets: readonly number[]) {
+      const metric = declare({ name, help, type: 'histogram', aggregator: 'sum', buckets })
+      const bounds = Float64Array.from(buckets)
       return {
-        observe(value, labels) {
-          const { below, sum, count } = find(labels)
-          // Buckets are cumulative: increment every bucket whose bound is at least the value.
-          for (let i = bounds.length - 1; i >= 0 && value <= (bounds[i] as number); i--)
-            (below[i] as Cell).value++
-          sum.value += value
-          count.value++
+        observe(value: number, labels?: Labels) {
+          const series = metric.series(labels)
+          series.value += value
+          ;(series.counts[bucketOf(bounds, value)] as number)++
         },
       }
     },
-    render() {
-      let out = ''
-      for (const [name, { help, type, series }] of metrics) {
-        out += `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n`
-        for (const [key, { value }] of series.cells) out += `${key} ${value}\n`
+    snapshot,
+    absorb(other) {
+      for (const { series, ...descriptor } of other) {
+        if (descriptor.type === 'gauge') continue
+        const metric = declare(descriptor)
+        for (const { labels, value, counts } of series) {
+          const own = metric.series(labels)
+          own.value += value
+          counts.forEach((count, i) => ((own.counts[i] as number) += count))
+        }
       }
-      return out
     },
+    render: () => snapshot().flatMap(samplesOf).map(sampleLine).join(''),
   }
 }
 
-/** Each combination of the labels' values; one without labels where there are none. */
-function everyChoice(sets: LabelSets): readonly Labels[] {
-  let choices: readonly Labels[] = [{}]
-  for (const [label, values] of Object.entries(sets))
-    choices = choices.flatMap((choice) => values.map((value) => ({ ...choice, [label]: value })))
-  return choices
+export interface Sample {
+  readonly metricName: string
+  readonly labels: Labels
+  readonly value: number
 }
 
-/** Memoises `make` for each labels object, and for the case without labels. */
-function byLabels<T>(make: (labels: Labels) => T): (labels: Labels | undefined) => T {
-  const known = new WeakMap<Labels, T>()
-  let bare: T | undefined
-  // Often the same as before.
-  let last: { readonly labels: Labels; readonly made: T } | undefined
-  return (labels) => {
-    if (labels === undefined) return (bare ??= make({}))
-    if (last?.labels === labels) return last.made
-    let made = known.get(labels)
-    if (made === undefined) {
-      made = make(labels)
-      known.set(labels, made)
+/** Expands a metric into Prometheus samples. A histogram becomes cumulative `_bucket`s, a `_sum` and a `_count`. */
+export function samplesOf({ name, buckets, series }: MetricSnapshot): readonly Sample[] {
+  return series.flatMap(({ labels, value, counts }) => {
+    if (buckets === undefined) return { metricName: name, labels, value }
+    let total = 0
+    const cumulative = counts.map((count, i) => ({
+      metricName: `${name}_bucket`,
+      labels: { ...labels, le: String(buckets[i] ?? '+Inf') },
+      value: (total += count),
+    }))
+    return [
+      ...cumulative,
+      { metricName: `${name}_sum`, labels, value },
+      { metricName: `${name}_count`, labels, value: total },
+    ]
+  })
+}
+
+class Metric {
+  readonly descriptor: Descriptor
+  readonly #byKey = new Map<string, Series>()
+  readonly #byIdentity = new WeakMap<Labels, Series>()
+  #lastLabels: Labels | undefined
+  #last: Series | undefined
+
+  constructor(descriptor: Descriptor) {
+    this.descriptor = descriptor
+  }
+
+  series(labels = NO_LABELS): Series {
+    if (labels !== this.#lastLabels) {
+      this.#last = this.#byIdentity.get(labels) ?? this.#findOrCreate(labels)
+      this.#lastLabels = labels
     }
-    last = { labels, made }
-    return made
+    return this.#last as Series
+  }
+
+  snapshot(): MetricSnapshot {
+    const isCumulative = this.descriptor.type !== 'gauge'
+    const series = [...this.#byKey.values()].map(({ labels, value, counts }) => ({
+      labels,
+      value: isCumulative ? Math.round(value * STEPS_PER_UNIT) / STEPS_PER_UNIT : value,
+      counts: [...counts],
+    }))
+    return { ...this.descriptor, series }
+  }
+
+  #findOrCreate(labels: Labels): Series {
+    const key = JSON.stringify(labels)
+    let series = this.#byKey.get(key)
+    if (series === undefined) {
+      assert(this.#byKey.size < SERIES_MAX, 'labels come from closed sets')
+      const { buckets } = this.descriptor
+      series = { labels, value: 0, counts: buckets === undefined ? [] : [...buckets, Infinity].map(() => 0) }
+      this.#byKey.set(key, series)
+    }
+    this.#byIdentity.set(labels, series)
+    return series
   }
 }
 
-function text(labels: Labels): string {
-  const pairs = Object.entries(labels).map(
-    ([k, v]) => `${k}="${v.replaceAll('\\', '\\\\').replaceAll('"', '\\"')}"`,
-  )
-  return pairs.length === 0 ? '' : `{${pairs.join(',')}}`
+/** Finds the first bound that is at least `value`, by binary search. Returns `bounds.length` for +Inf. */
+function bucketOf(bounds: Float64Array, value: number): number {
+  let low = 0
+  let high = bounds.length
+  while (low < high) {
+    const middle = (low + high) >>> 1
+    if (value <= (bounds[middle] as number)) high = middle
+    else low = middle + 1
+  }
+  return low
+}
+
+function combinations(sets: LabelSets): readonly Labels[] {
+  let all: readonly Labels[] = [NO_LABELS]
+  for (const [label, values] of Object.entries(sets))
+    all = all.flatMap((labels) => values.map((value) => ({ ...labels, [label]: value })))
+  return all
+}
+
+function sampleLine({ metricName, labels, value }: Sample): string {
+  const pairs = Object.entries(labels).map(([label, text]) => `${label}=${JSON.stringify(text)}`)
+  return `${metricName}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${value}\n`
 }

@@ -1,17 +1,23 @@
-/** The pages of a process whose only HTTP port is for monitoring: /live and /metrics. */
-import { type HttpHandler, plain } from '#io/net/http.ts'
+/** The `/metrics` endpoint, and an HTTP handler for processes whose only port is for monitoring. */
+import type { RenderMetrics } from '#io/meter.ts'
+import { type HttpHandler, type HttpResponse, plain } from '#io/net/http.ts'
 
-/** @param metrics gives Prometheus text */
-export function createMetricsPages(metrics: () => string): HttpHandler {
+/** Builds the response to `GET /metrics`. */
+export async function metricsResponse(render: RenderMetrics): Promise<HttpResponse<string>> {
+  return { status: 200, headers: { 'content-type': 'text/plain; version=0.0.4' }, body: await render() }
+}
+
+/** Creates a handler that serves `/live` and `/metrics`. */
+export function createMetricsPages(render: RenderMetrics): HttpHandler {
   return ({ method, target }) => {
     if (method !== 'GET' && method !== 'HEAD') return plain(405, 'method not allowed')
     switch (target.split('?')[0]) {
       case '/live':
         return plain(200, 'live')
       case '/metrics':
-        return { status: 200, headers: { 'content-type': 'text/plain; version=0.0.4' }, body: metrics() }
+        return metricsResponse(render)
       default:
-        return plain(404, 'not found: there are /live and /metrics')
+        return plain(404, 'not found: this port serves /live and /metrics')
     }
   }
 }

@@ -47,6 +47,10 @@ test('answer threads', rigNeeds(), async (t) => {
     await t.test('every thread reports the metrics of all threads', async () => {
       const before = await counted(replica.url)
       for (let i = 0; i < 60; i++) await asker(replica.url).ask({ fresh: true })
+      // A scrape does not wait long for a busy thread.
+      await waitFor('all calls to be counted', WAIT_MS, async () =>
+        (await counted(replica.url)) >= before + 60 ? true : undefined,
+      )
       // Each request uses a new connection, which can reach any thread. So does each request for the metrics.
       for (let i = 0; i < 12; i++) assert.equal((await counted(replica.url)) - before, 60)
     })

@@ -9,7 +9,7 @@ import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { sharedCells } from '#telemetry/metrics/shared-meters.ts'
+import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createExecutor } from '#master/execute/executor.ts'
 import type { ExecutorReply, ExecutorRequest } from '#master/execute/messages.ts'
 import { createStatelessExecutor } from '#master/execute/stateless-executor.ts'
@@ -21,26 +21,27 @@ import { runThread } from '#cli/shared/worker-entry.ts'
 export interface ExecutorThreadData {
   readonly options: Pick<MasterOptions, 'id' | 'dataPath' | 'genesisPath' | 'trie'> & LogSettings
   readonly follower: MessagePort
-  readonly meters: SharedArrayBuffer
-  readonly region: number
+  /** Absent if the process serves no metrics. */
+  readonly meterPort?: MessagePort
   /** False: a power loss may destroy the store, which is then rebuilt. A kill does no harm. */
   readonly durable?: boolean
 }
 
 const MAINTAIN_EVERY_MS = 60_000
 
-const { options, follower, meters, region, durable = true } = workerData as ExecutorThreadData
+const { options, follower, meterPort, durable = true } = workerData as ExecutorThreadData
 
 await runThread('executor', async ({ scope }) => {
   installCommittedCore()
   // An open message port would keep the thread alive.
   scope.defer(() => follower.close())
   const mailbox = createMailbox<ExecutorReply, ExecutorRequest>(follower)
+  const meter = meterPort ? createThreadMeter(meterPort, 'executor', scope) : createMeterRegistry()
   const parts = {
     compress: createZstd(),
     clock: createClock(),
     log: loggerFor(options.id, options),
-    metrics: createMasterMetrics(createMeterRegistry(sharedCells(meters, region))),
+    metrics: createMasterMetrics(meter),
   }
   if (options.genesisPath === undefined) {
     createStatelessExecutor(mailbox, parts)

@@ -20,9 +20,8 @@ import { createRandom } from '#io/node/random/random.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { createWebSocketServer } from '#io/node/web-socket/server.ts'
 import { startMemoryGuard } from '#io/memory-guard.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import type { Scope } from '#lib/scope.ts'
-import { renderSharedMeters, sharedCells } from '#telemetry/metrics/shared-meters.ts'
 import { type AnswererAsks, type ApplierNews, createBoard } from '#store/progress/shared-status.ts'
 import type { ComputeAsk, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
 import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
@@ -43,8 +42,7 @@ export interface AnswererThreadData {
   readonly clientVersion: string
   readonly board: SharedArrayBuffer
   readonly memory: SharedArrayBuffer
-  readonly meters: SharedArrayBuffer
-  readonly region: number
+  readonly meterPort: MessagePort
   readonly applier: MessagePort
   /** For members that ask for state; undefined without a copier. */
   readonly copier: MessagePort | undefined
@@ -70,12 +68,12 @@ const DRAIN_IDLE_MS = 1_000
 const DRAIN_TIMEOUT_MS = 10_000
 
 const data = workerData as AnswererThreadData
-const { options, memory, meters, applier, link } = data
+const { options, memory, applier, link } = data
 
 await runThread('answerer', async ({ scope, onOrder, say, end }) => {
   installCommittedCore()
   const log = loggerFor(options.id, options)
-  const meter = createMeterRegistry(sharedCells(meters, data.region))
+  const meter = createThreadMeter(data.meterPort, 'rpc', scope)
   // Open message ports would keep the thread alive.
   scope.defer(() => {
     applier.close()
@@ -131,7 +129,7 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
       meter,
       memory: guard,
       tracer: tracerFor(options, 'drover-replica', { clock, random, log, meter, scope }),
-      renderMetrics: () => renderSharedMeters(meters),
+      renderMetrics: meter.render,
       linkFree: linkFree.promise,
       compute: data.compute && createMailbox<ComputeAsk, ComputeReply>(data.compute),
     },

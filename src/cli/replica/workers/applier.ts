@@ -20,8 +20,7 @@ import { createMailbox } from '#io/node/thread/mailbox.ts'
 import type { Level } from '#chain/block/frame.ts'
 import type { Logger } from '#io/logger.ts'
 import { freeBytes } from '#io/memory-guard.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { sharedCells } from '#telemetry/metrics/shared-meters.ts'
+import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { joinAnswerers } from '#replica/rpc/server/answerers.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { type AnswererAsks, type ApplierNews, createBoard } from '#store/progress/shared-status.ts'
@@ -47,8 +46,7 @@ export interface ApplierThreadData {
     LogSettings &
     FeedSettings & { readonly feed: string; readonly found: Found | undefined }
   readonly board: SharedArrayBuffer
-  readonly meters: SharedArrayBuffer
-  readonly region: number
+  readonly meterPort: MessagePort
   readonly memory: SharedArrayBuffer
   /** Undefined without a copier, and in the copier itself. */
   readonly copier?: MessagePort | undefined
@@ -56,7 +54,7 @@ export interface ApplierThreadData {
 
 const MAINTAIN_EVERY_MS = 60_000
 
-const { options, board, meters, region, memory, copier } = workerData as ApplierThreadData
+const { options, board, meterPort, memory, copier } = workerData as ApplierThreadData
 
 await runThread('applier', async ({ scope, onOrder }) => {
   installCommittedCore()
@@ -69,7 +67,7 @@ await runThread('applier', async ({ scope, onOrder }) => {
   const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
   scope.defer(() => clearInterval(maintenance))
   const compress = createZstd()
-  const meter = createMeterRegistry(sharedCells(meters, region))
+  const meter = createThreadMeter(meterPort, 'applier', scope)
   const answerers = joinAnswerers()
   onOrder(
     takeAnswerers(

@@ -13,8 +13,7 @@ import { dropInstances } from '#wasm/evm.ts'
 import { releaseWhenIdle, threadUse } from '#io/node/memory/idle-release.ts'
 import { collectGarbage } from '#io/node/memory/memory.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { sharedCells } from '#telemetry/metrics/shared-meters.ts'
+import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createBoard } from '#store/progress/shared-status.ts'
 import {
   type ComputeNews,
@@ -31,8 +30,7 @@ export interface ComputerThreadData {
   readonly options: ReplicaOptions & RepositoryOptions & LogSettings
   readonly clientVersion: string
   readonly board: SharedArrayBuffer
-  readonly meters: SharedArrayBuffer
-  readonly region: number
+  readonly meterPort: MessagePort
   readonly cancelled: SharedArrayBuffer
   readonly queue: MessagePort
   /** As in AnswererThreadData. */
@@ -79,7 +77,7 @@ await runThread('computer', async ({ scope }) => {
       config: configIn(options),
       clock,
       log: loggerFor(options.id, options),
-      meter: createMeterRegistry(sharedCells(data.meters, data.region)),
+      meter: createThreadMeter(data.meterPort, 'compute', scope),
       cancelled: createCancelled(data.cancelled),
       queue: createMailbox<ComputeNews, ComputeOrder>(queue),
     },

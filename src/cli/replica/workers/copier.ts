@@ -20,8 +20,7 @@ import { createRandom } from '#io/node/random/random.ts'
 import { createPeerDialer } from '#replica/state-sync/rlpx/dialer.ts'
 import { nodeKeyIn } from '#replica/state-sync/rlpx/node-key.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { sharedCells } from '#telemetry/metrics/shared-meters.ts'
+import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { type CopyingParts, startCopying } from '#replica/state-sync/copying.ts'
 import { answerRelayed } from '#replica/state-sync/serve/relay.ts'
@@ -31,12 +30,12 @@ import type { Store } from '#store/store.ts'
 import type { ApplierThreadData } from './applier.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 
-const { options, board, meters, region } = workerData as ApplierThreadData
+const { options, board, meterPort } = workerData as ApplierThreadData
 
 await runThread('copier', async ({ scope, onOrder }) => {
   installCommittedCore()
   const copy = openCopy(options, 'writer', scope)
-  const meter = createMeterRegistry(sharedCells(meters, region))
+  const meter = createThreadMeter(meterPort, 'state_sync', scope)
   let store: Store | undefined
   const parts = {
     ...{ copy, requireRoom, board: createBoard(board), clock: createClock(), random: createRandom() },

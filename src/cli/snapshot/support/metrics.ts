@@ -2,8 +2,7 @@
 import { httpServerFor } from '#cli/shared/http.ts'
 import { urlOf } from '#lib/shown-url.ts'
 import type { Logger } from '#io/logger.ts'
-import type { Meter } from '#io/meter.ts'
-import type { MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { Meter, ScrapableMeter } from '#io/meter.ts'
 import { createMetricsPages } from '#telemetry/metrics/pages.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { MetricsOptions } from '#snapshot/options.ts'
@@ -12,7 +11,7 @@ import type { Repository } from '#snapshot/repository/repository.ts'
 /** Does nothing without `--metrics-port`. The port closes with the scope. @throws Fault net/port-in-use, net/refused */
 export async function serveMetrics(
   { metricsHost: host = '127.0.0.1', metricsPort: port }: Partial<MetricsOptions>,
-  { meter, log, scope }: { readonly meter: MeterRegistry; readonly log: Logger; readonly scope: Scope },
+  { meter, log, scope }: { readonly meter: ScrapableMeter; readonly log: Logger; readonly scope: Scope },
 ): Promise<void> {
   if (port === undefined) return
   const pages = await httpServerFor().listen(

@@ -21,6 +21,8 @@ import { NO_MEMBER } from '#control/raft/membership.ts'
 import type { Driver } from '#control/server/member/driver.ts'
 import { allowed, type Answer, BUSY } from '#control/server/member/member.ts'
 import { isSameProof } from '#net/handshake-codec.ts'
+import type { RenderMetrics } from '#io/meter.ts'
+import { metricsResponse } from '#telemetry/metrics/pages.ts'
 import { answerRequest } from './answer.ts'
 
 const REQUESTS = ['get', 'list', 'changes', 'run', 'members']
@@ -48,7 +50,7 @@ export interface HttpParts {
   readonly token: string | undefined
   /** Called with the size of each request that has the token: its buffers will be garbage. */
   readonly arrived: (bytes: number) => void
-  readonly metrics: () => string
+  readonly metrics: RenderMetrics
 }
 
 export function createControlHttp(driver: Driver, parts: HttpParts): { gate: HttpGate; handle: HttpHandler } {
@@ -102,9 +104,12 @@ function bytesOf({ headers }: HttpHead): number {
   )
 }
 
-function page(target: string, { member }: Driver, { metrics }: HttpParts): HttpResponse {
-  if (target === '/metrics')
-    return { status: 200, headers: { 'content-type': 'text/plain; version=0.0.4' }, body: metrics() }
+function page(
+  target: string,
+  { member }: Driver,
+  { metrics }: HttpParts,
+): HttpResponse | Promise<HttpResponse> {
+  if (target === '/metrics') return metricsResponse(metrics)
   if (target === '/live') return json(200, {})
   const { leader } = member.raft
   if (target === '/ready') return json(leader === NO_MEMBER ? 503 : 200, { leader })

@@ -16,8 +16,9 @@ export interface AnswerMetrics {
 }
 
 export function declareAnswerMetrics(meter: Meter): AnswerMetrics {
+  const methods = [...BY_METHOD.keys(), OTHER.method]
   const calls = meter.counter('drover_replica_calls_total', 'JSON-RPC calls, by method.', {
-    method: [...BY_METHOD.keys(), OTHER.method],
+    method: methods,
   })
   const errors = meter.counter('drover_replica_call_errors_total', 'Failed JSON-RPC calls, by error code.', {
     code: Object.values(CODE).map(String),
@@ -26,6 +27,7 @@ export function declareAnswerMetrics(meter: Meter): AnswerMetrics {
     'drover_replica_call_duration_seconds',
     'Call latency, by method.',
     SECONDS,
+    { method: methods },
   )
   return {
     count(method, seconds, errorCode) {

@@ -17,6 +17,7 @@ import {
 } from '#rpc/http.ts'
 import type { RequestContext } from '#replica/rpc/batch/answer-body.ts'
 import type { Answered, Answerer } from '#replica/rpc/batch/answerer.ts'
+import type { RenderMetrics } from '#io/meter.ts'
 
 export interface AnswerHttpParts {
   readonly answerer: Answerer
@@ -27,7 +28,7 @@ export interface AnswerHttpParts {
   readonly whyNotReady: () => string | undefined
   readonly condition?: ShownCondition
   /** Prometheus text. */
-  readonly metrics: () => string
+  readonly metrics: RenderMetrics
 }
 
 export function createAnswerHttp({

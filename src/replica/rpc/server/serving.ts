@@ -13,7 +13,7 @@ import type { HttpGate, HttpHandler } from '#io/net/http.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
-import type { Meter } from '#io/meter.ts'
+import type { Meter, RenderMetrics } from '#io/meter.ts'
 import type { Random } from '#io/random.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { Spools } from '#io/storage/spools.ts'
@@ -83,7 +83,7 @@ export interface ServingParts {
   readonly memory?: MemoryGuard
   /** Undefined if nothing is traced. */
   readonly tracer?: Tracer | undefined
-  readonly renderMetrics: () => string
+  readonly renderMetrics: RenderMetrics
   /** The queue of the compute threads, if there are any. */
   readonly compute?: Mailbox<ComputeAsk, ComputeReply> | undefined
   /** Resolves when the thread that this one replaces has released the link's address. */

@@ -28,7 +28,7 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
     'Result cache lookups, for encoded blocks and receipts, by outcome.',
     { outcome: ['hit', 'miss'] },
   )
-  const held = meter.gauge('drover_replica_cache_size_bytes', 'Result cache size.')
+  const held = meter.additiveGauge('drover_replica_cache_size_bytes', 'Result cache size.')
   const entries = new Map<string, Keepable>()
   let bytes = 0
 

@@ -1,0 +1,166 @@
+/**
+ * The meters of a running process. The main thread has a `ProcessMeter`, and each worker thread has a meter that is
+ * connected to it by a message port. Threads post a snapshot when the main thread requests one, which it does every
+ * second and for every scrape. Any thread can serve `/metrics`: it forwards the scrape to the main thread.
+ */
+import { getHeapStatistics } from 'node:v8'
+import { MessageChannel, type MessagePort } from 'node:worker_threads'
+import { messageOf } from '#lib/fault.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Meter, ScrapableMeter } from '#io/meter.ts'
+import { createMeterRegistry, type MetricsSnapshot } from '#telemetry/metrics/meter-registry.ts'
+import { ThreadCollector } from '#telemetry/metrics/thread-collector.ts'
+import { loadPrometheusRenderer, type PrometheusRenderer } from './prometheus.ts'
+
+/** Bounds what a thread that is killed can lose, and how stale the values of a busy thread are. */
+const SNAPSHOT_INTERVAL_MS = 1_000
+
+export interface ProcessMeter extends ScrapableMeter {
+  /** Renders the metrics of all threads in the Prometheus text format. */
+  render(): Promise<string>
+  /** Returns a port to transfer to a new worker thread, for `createThreadMeter`. */
+  connectThread(): MessagePort
+  /** Sums a counter or gauge over the worker threads, as of their latest snapshots. Undefined if none has set it. */
+  threadTotal(name: string): number | undefined
+}
+
+type ToThread =
+  | { readonly kind: 'requestSnapshot' }
+  | { readonly kind: 'scraped'; readonly text: string }
+  | { readonly kind: 'scrapeFailed'; readonly error: unknown }
+type ToMain = { readonly kind: 'snapshot'; readonly snapshot: MetricsSnapshot } | { readonly kind: 'scrape' }
+
+/** Creates the main thread's meter, which polls the worker threads until the scope closes. */
+export function createProcessMeter({
+  clock,
+  log,
+  scope,
+}: {
+  readonly clock: Clock
+  readonly log: Logger
+  readonly scope: Scope
+}): ProcessMeter {
+  const own = createMeterRegistry()
+  const threads = new ThreadCollector(clock)
+  let renderer: PrometheusRenderer | undefined
+  const render = coalesce(async () => {
+    try {
+      await threads.refresh()
+      renderer ??= loadPrometheusRenderer()
+      return await renderer([own.snapshot(), ...threads.snapshots()])
+    } catch (error) {
+      log.error('cannot render metrics', { error: messageOf(error) })
+      throw error
+    }
+  })
+  scope.spawn('collect thread metrics', async (signal) => {
+    for (;;) {
+      await clock.sleep(SNAPSHOT_INTERVAL_MS, signal)
+      void threads.refresh()
+    }
+  })
+  return {
+    ...own,
+    render,
+    connectThread() {
+      const { port1: port, port2: remote } = new MessageChannel()
+      const post = (message: ToThread): void => port.postMessage(message)
+      const thread = threads.add(() => post({ kind: 'requestSnapshot' }))
+      port.on('message', (message: ToMain) => {
+        if (message.kind === 'snapshot') return thread.receive(message.snapshot)
+        render().then(
+          (text) => post({ kind: 'scraped', text }),
+          (error: unknown) => post({ kind: 'scrapeFailed', error }),
+        )
+      })
+      port.on('close', () => thread.remove())
+      port.unref()
+      return remote
+    },
+    threadTotal(name) {
+      const series = threads
+        .snapshots()
+        .flat()
+        .flatMap((metric) => (metric.name === name ? metric.series : []))
+      return series.length === 0 ? undefined : series.reduce((sum, { value }) => sum + value, 0)
+    },
+  }
+}
+
+export type ThreadKind = 'rpc' | 'compute' | 'applier' | 'state_sync' | 'executor'
+
+/**
+ * Creates a worker thread's meter. It posts a final snapshot when the scope closes.
+ *
+ * @param port the result of `ProcessMeter.connectThread`
+ */
+export function createThreadMeter(port: MessagePort, kind: ThreadKind, scope: Scope): ScrapableMeter {
+  const own = createMeterRegistry()
+  const measureThread = declareThreadMetrics(own, kind)
+  const post = (message: ToMain): void => port.postMessage(message)
+  const postSnapshot = (): void => {
+    measureThread()
+    post({ kind: 'snapshot', snapshot: own.snapshot() })
+  }
+  let scrape: PromiseWithResolvers<string> | undefined
+  port.on('message', (message: ToThread) => {
+    if (message.kind === 'requestSnapshot') postSnapshot()
+    else if (message.kind === 'scraped') scrape?.resolve(message.text)
+    else scrape?.reject(message.error)
+  })
+  scope.defer(() => {
+    postSnapshot()
+    port.close()
+  })
+  return {
+    ...own,
+    render: coalesce(() => {
+      scrape = Promise.withResolvers()
+      post({ kind: 'scrape' })
+      return scrape.promise
+    }),
+  }
+}
+
+/** Declares the load and heap metrics of a worker thread, because the `nodejs_*` series cover only the main thread. */
+function declareThreadMetrics(meter: Meter, thread: ThreadKind): () => void {
+  const busy = meter.counter(
+    'drover_thread_busy_seconds_total',
+    'Worker thread busy time: how long the event loops were not idle, summed over the threads of each kind.',
+    { thread: [thread] },
+  )
+  const heap = meter.gauge(
+    'drover_thread_heap_used_bytes',
+    'Worker thread heap usage: the largest JavaScript heap among the threads of each kind.',
+    { thread: [thread] },
+  )
+  const labels = { thread }
+  let countedMs = 0
+  return () => {
+    const activeMs = Math.max(countedMs, performance.eventLoopUtilization().active)
+    busy.add((activeMs - countedMs) / 1_000, labels)
+    countedMs = activeMs
+    heap.set(getHeapStatistics().used_heap_size, labels)
+  }
+}
+
+/**
+ * Runs `task` one call at a time. Calls that arrive during a run share the next run, so the work is bounded and no
+ * caller receives a result from before its call.
+ */
+function coalesce<T>(task: () => Promise<T>): () => Promise<T> {
+  let previous: Promise<unknown> = Promise.resolve()
+  let next: Promise<T> | undefined
+  return () => {
+    if (next === undefined) {
+      next = previous.then(() => {
+        next = undefined
+        return task()
+      })
+      previous = Promise.allSettled([next])
+    }
+    return next
+  }
+}

@@ -1,0 +1,44 @@
+/**
+ * Prometheus exposition through `@prometheus-io/client`, which aggregates the snapshots of all threads, adds the
+ * standard `process_*` and `nodejs_*` series, and renders the text format.
+ *
+ * Only the main thread loads the library, and only at the first scrape, so a process that nobody monitors pays
+ * neither for loading it nor for its sampling timers.
+ */
+import { createRequire } from 'node:module'
+import type * as Client from '@prometheus-io/client'
+import { type MetricsSnapshot, samplesOf } from '#telemetry/metrics/meter-registry.ts'
+
+/** The library's default of 100 ms would wake an idle process ten times a second for this metric alone. */
+const UTILIZATION_INTERVAL_MS = 1_000
+
+export type PrometheusRenderer = (snapshots: readonly MetricsSnapshot[]) => Promise<string>
+
+/** Loads the library and starts its collectors, which run until the process exits. */
+export function loadPrometheusRenderer(): PrometheusRenderer {
+  // Unlike a failed import(), a failed require() can be retried, for example once file descriptors are available.
+  const { collectDefaultMetrics, Registry } = createRequire(import.meta.url)(
+    '@prometheus-io/client',
+  ) as typeof Client
+  const standard = new Registry()
+  const cpuBefore = process.cpuUsage()
+  collectDefaultMetrics({ register: standard, eventLoopUtilizationTimeout: UTILIZATION_INTERVAL_MS })
+  addCpuTime(standard, cpuBefore)
+  return (snapshots) => {
+    const threads = snapshots.map((snapshot) =>
+      snapshot.map((metric) => ({ ...metric, values: samplesOf(metric) })),
+    )
+    return Registry.merge([Registry.aggregate(threads), standard]).metrics()
+  }
+}
+
+/** Makes the CPU counters start with the process. The library only counts from when its collectors start. */
+function addCpuTime(registry: Client.Registry, { user, system }: NodeJS.CpuUsage): void {
+  const microseconds = {
+    process_cpu_user_seconds_total: user,
+    process_cpu_system_seconds_total: system,
+    process_cpu_seconds_total: user + system,
+  }
+  for (const [name, value] of Object.entries(microseconds))
+    (registry.getSingleMetric(name) as Client.Counter).inc(value / 1e6)
+}
