@@ -125,6 +125,10 @@ Every process also exports the standard \`process_*\` and \`nodejs_*\` series of
 The \`nodejs_*\` series describe the main thread, from the first scrape on; \`drover_thread_*\` covers the worker
 threads. A scrape waits at most ${SNAPSHOT_TIMEOUT_MS} ms for a busy thread, and then uses the values that it last reported.
 
+Latency histograms have 12 buckets per decade from 10 µs to 330 s, so \`histogram_quantile()\` is within 25 % of the
+true value. \`drover_replica_call_duration_seconds\` has 6 per decade up to 33 s, for each method that has been
+called. There, \`histogram_quantile()\` is within 50 % in the worst case, and Drover's dashboard within 25 %.
+
 | name | type | labels | description |
 |---|---|---|---|
 ${rows.join('\n')}

@@ -1,6 +1,7 @@
 /** Metrics and health conditions of a gateway. */
 import type { ConditionCode } from '#telemetry/condition-table.ts'
 import type { Conditions } from '#telemetry/conditions.ts'
+import { LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
 import type { Meter } from '#io/meter.ts'
 import { METHODS } from '#rpc/method-table.ts'
 
@@ -29,8 +30,6 @@ export const GATEWAY_CONDITIONS = [
 export type GatewayConditions = Conditions<(typeof GATEWAY_CONDITIONS)[number]>
 
 export type GatewayMetrics = ReturnType<typeof createGatewayMetrics>
-
-const SECONDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 10]
 
 export function createGatewayMetrics(meter: Meter) {
   return {
@@ -68,7 +67,7 @@ export function createGatewayMetrics(meter: Meter) {
     requestDuration: meter.histogram(
       'drover_gateway_request_duration_seconds',
       'Request latency, including time in the admission queue.',
-      SECONDS,
+      LATENCY_BUCKETS,
     ),
     condition: meter.gauge(
       'drover_gateway_condition',
@@ -88,7 +87,7 @@ export function createGatewayMetrics(meter: Meter) {
     headSwitchDuration: meter.histogram(
       'drover_gateway_head_switch_duration_seconds',
       'Head switch duration: how long new requests were paused while the gateway group moved to the next head.',
-      [0.00025, 0.0005, 0.001, 0.002, 0.003, 0.005, 0.01, 0.025, 0.1, 0.5, 2.5],
+      LATENCY_BUCKETS,
     ),
     zeroLengthLeases: meter.counter(
       'drover_gateway_zero_length_leases_total',

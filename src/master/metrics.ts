@@ -2,6 +2,7 @@
 import type { ConditionCode } from '#telemetry/condition-table.ts'
 import { type Conditions, createConditions } from '#telemetry/conditions.ts'
 import type { Logger } from '#io/logger.ts'
+import { LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
 import type { Meter } from '#io/meter.ts'
 
 /** The conditions that a master can be in. `/ready` names the first of them. */
@@ -28,8 +29,6 @@ export function createMasterConditions(parts: {
 }
 
 export type MasterMetrics = ReturnType<typeof createMasterMetrics>
-
-const SECONDS = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 10]
 
 export function createMasterMetrics(meter: Meter) {
   return {
@@ -59,7 +58,7 @@ export function createMasterMetrics(meter: Meter) {
     blockExecutionDuration: meter.histogram(
       'drover_master_block_execution_duration_seconds',
       'Block execution time, including proof and commit.',
-      SECONDS,
+      LATENCY_BUCKETS,
     ),
     blocksRejected: meter.counter(
       'drover_master_blocks_rejected_total',

@@ -76,9 +76,14 @@ export function bucketsOf(series: Iterable<readonly [labels: string, count: numb
   return buckets
 }
 
+/** Quantile estimates stay within this relative error, where the buckets are narrow enough to allow it. */
+const ERROR_MAX = 0.24
+
 /**
- * The time within which this share of samples finished; null without samples. Interpolates linearly within a
- * bucket.
+ * Estimates a quantile of a latency histogram, in milliseconds, or returns null if there are no samples.
+ *
+ * Interpolates linearly within a bucket, as Prometheus does. The true value may be anywhere in that bucket, so the
+ * estimate is then moved inwards until it is within `ERROR_MAX` of both edges.
  */
 export function quantileMs(buckets: Buckets, share: number): number | null {
   const sorted = [...buckets].sort(([a], [b]) => a - b)
@@ -89,7 +94,9 @@ export function quantileMs(buckets: Buckets, share: number): number | null {
     if (count >= wanted) {
       if (bound === Number.POSITIVE_INFINITY) break
       const part = (wanted - below.count) / (count - below.count)
-      return (below.bound + (bound - below.bound) * part) * 1_000
+      const linear = below.bound + (bound - below.bound) * part
+      const [lowest, highest] = [bound * (1 - ERROR_MAX), below.bound * (1 + ERROR_MAX)]
+      return (lowest > highest ? linear : Math.min(Math.max(linear, lowest), highest)) * 1_000
     }
     below = { bound, count }
   }

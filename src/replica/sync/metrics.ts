@@ -1,5 +1,6 @@
 /** Metrics of the applier. */
 import type { ConditionCode } from '#telemetry/condition-table.ts'
+import { LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
 import type { Meter } from '#io/meter.ts'
 
 /** The conditions that a replica can be in. `/ready` names the first of them. */
@@ -74,7 +75,7 @@ export function createApplierMetrics(meter: Meter) {
     commitDuration: meter.histogram(
       'drover_replica_commit_duration_seconds',
       'Store commit latency, for one write transaction.',
-      [0.001, 0.005, 0.015, 0.05, 0.2, 1],
+      LATENCY_BUCKETS,
     ),
   }
 }

@@ -1,9 +1,9 @@
 /** Per-method metrics of the JSON-RPC calls that a replica serves. */
+import { COARSE_LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
 import type { Meter } from '#io/meter.ts'
 import { CODE } from '#rpc/errors.ts'
 import { METHODS } from '#rpc/method-table.ts'
 
-const SECONDS = [0.000_1, 0.001, 0.01, 0.1, 1]
 /** Users can send any method name, so only names from the table get their own series. */
 const OTHER = { method: 'other' }
 const BY_METHOD: ReadonlyMap<string, { readonly method: string }> = new Map(
@@ -26,7 +26,7 @@ export function declareAnswerMetrics(meter: Meter): AnswerMetrics {
   const duration = meter.histogram(
     'drover_replica_call_duration_seconds',
     'Call latency, by method.',
-    SECONDS,
+    COARSE_LATENCY_BUCKETS,
     { method: methods },
   )
   return {
