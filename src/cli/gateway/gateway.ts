@@ -97,6 +97,7 @@ export const gatewayCommand = defineCommand({
       )
       collectLessOften(memory)
       await lowerPriority(POOL, COMPRESSION_NICE)
+      const tracer = await tracerFor(values, 'drover-gateway', home)
       const sharing = await sharingFor(values, home)
       // The gateway closes after the listener, so that it can finish the requests in flight.
       const own = openScope('gateway')
@@ -115,7 +116,7 @@ export const gatewayCommand = defineCommand({
           log,
           meter,
           memory: startMemoryGuard({ memory, clock, log, meter }, scope),
-          tracer: tracerFor(values, 'drover-gateway', home),
+          tracer,
         },
         own,
       )

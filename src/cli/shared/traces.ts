@@ -1,8 +1,9 @@
-/** Where a process sends its traces. Nothing is traced, and nothing is loaded, where `--otlp-endpoint` is not given. */
-import { createHttpClient } from '#io/node/http/client.ts'
+/** Tracing options, and the start of the tracer. The OpenTelemetry SDK is loaded only if tracing is enabled. */
+import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
-import type { Scope } from '#lib/scope.ts'
-import { startTracer, type Tracer, type TracerParts } from '#telemetry/tracing/tracer.ts'
+import type { OtlpTracerDeps } from '#telemetry/node/otlp-tracer.ts'
+import type { Tracer } from '#telemetry/tracing/tracer.ts'
+import { ownRelease } from './release.ts'
 
 export const traceOptions = {
   otlpEndpoint: {
@@ -24,18 +25,49 @@ export const traceOptions = {
 
 export type TraceSettings = OptionValues<typeof traceOptions>
 
-/** @param service name in the traces, as `drover-gateway`. @returns undefined where traces are off */
-export function tracerFor(
+/**
+ * Starts a tracer that runs until the scope closes.
+ *
+ * @param service the default `service.name`, such as `drover-gateway`
+ * @returns undefined if tracing is disabled
+ * @throws Fault options/invalid
+ */
+export async function tracerFor(
   { id, otlpEndpoint, otlpSampleRatio }: TraceSettings & { readonly id: string },
   service: string,
-  { scope, ...parts }: Omit<TracerParts, 'http'> & { readonly scope: Scope },
-): Tracer | undefined {
-  if (otlpEndpoint === undefined) return undefined
-  const http = createHttpClient()
-  scope.defer(() => http.close())
-  return startTracer(
-    { url: otlpEndpoint, sampleRatio: otlpSampleRatio, service, instance: id },
-    { ...parts, http },
-    scope,
-  )
+  deps: OtlpTracerDeps,
+): Promise<Tracer | undefined> {
+  if (!isTracingEnabled(otlpEndpoint, process.env)) return undefined
+  const { startOtlpTracer } = await import('#telemetry/node/otlp-tracer.ts')
+  const resource = { 'service.name': service, 'service.instance.id': id, 'service.version': ownRelease() }
+  return startOtlpTracer({ url: otlpEndpoint, sampleRatio: otlpSampleRatio, resource }, deps)
+}
+
+/** In the SDK's order of precedence. */
+const ENDPOINT_VARIABLES = ['OTEL_EXPORTER_OTLP_TRACES_ENDPOINT', 'OTEL_EXPORTER_OTLP_ENDPOINT']
+
+/**
+ * Checks whether `--otlp-endpoint` or, failing that, the standard `OTEL_*` variables enable tracing.
+ *
+ * @throws Fault options/invalid for a malformed endpoint, which the SDK would silently replace with localhost
+ */
+export function isTracingEnabled(otlpEndpoint: string | undefined, environment: NodeJS.ProcessEnv): boolean {
+  if (otlpEndpoint !== undefined) {
+    checkEndpoint(otlpEndpoint, '--otlp-endpoint')
+    return true
+  }
+  const read = (name: string): string => environment[name]?.trim().toLowerCase() ?? ''
+  if (read('OTEL_SDK_DISABLED') === 'true' || read('OTEL_TRACES_EXPORTER') === 'none') return false
+  const variable = ENDPOINT_VARIABLES.find((name) => read(name) !== '')
+  if (variable !== undefined) checkEndpoint(read(variable), variable)
+  return variable !== undefined
+}
+
+function checkEndpoint(url: string, source: string): void {
+  // The message omits the URL, which may contain credentials.
+  if (!/^https?:$/.test(URL.parse(url)?.protocol ?? ''))
+    throw new Fault(
+      'options/invalid',
+      `${source} must be an http:// or https:// URL of an OpenTelemetry collector`,
+    )
 }

@@ -21,7 +21,10 @@ interface Span {
 interface Export {
   readonly resourceSpans: readonly {
     readonly resource: {
-      readonly attributes: readonly { readonly value: { readonly stringValue: string } }[]
+      readonly attributes: readonly {
+        readonly key: string
+        readonly value: { readonly stringValue: string }
+      }[]
     }
     readonly scopeSpans: readonly { readonly spans: readonly Omit<Span, 'service'>[] }[]
   }[]
@@ -35,7 +38,7 @@ async function openCollector() {
     request.on('data', (part: Buffer) => (text += part.toString()))
     request.on('end', () => {
       for (const { resource, scopeSpans } of (JSON.parse(text) as Export).resourceSpans) {
-        const service = resource.attributes[0]?.value.stringValue ?? ''
+        const service = resource.attributes.find(({ key }) => key === 'service.name')?.value.stringValue ?? ''
         for (const scope of scopeSpans) spans.push(...scope.spans.map((span) => ({ service, ...span })))
       }
       response.end('{}')

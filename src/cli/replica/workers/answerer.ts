@@ -128,7 +128,7 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
       log,
       meter,
       memory: guard,
-      tracer: tracerFor(options, 'drover-replica', { clock, random, log, meter, scope }),
+      tracer: await tracerFor(options, 'drover-replica', { clock, log, meter, scope }),
       renderMetrics: meter.render,
       linkFree: linkFree.promise,
       compute: data.compute && createMailbox<ComputeAsk, ComputeReply>(data.compute),
