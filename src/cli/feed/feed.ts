@@ -145,8 +145,8 @@ export const feedInspectCommand = defineCommand({
     installCommittedCore() // hashes of the handshake
     const log = await feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })()
     if (values.summary) {
-      process.stdout.write(await summarizeFeed(log, values).finally(() => log.close()))
-      return
+      process.stdout.write(await summarizeFeed(log, values))
+      return log.close()
     }
     const { first, next } = await log.bounds()
     let at = Math.max(first, values.from ?? next - values.limit)
