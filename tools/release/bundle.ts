@@ -20,7 +20,7 @@ const ENTRIES = [
   'src/io/node/disk/life-probe.ts',
 ]
 /** Each thread loads them, and finding their many small files would slow its start. */
-const INLINED = ['@bufbuild/protobuf', 'valibot']
+const INLINED = ['@bufbuild/protobuf', 'lru-cache', 'valibot']
 const OWN_URL = /(['`])[\w./-]*\/([\w${}-]+)\.ts\1,\s*import\.meta\.url|import\.meta\.url/g
 
 /**

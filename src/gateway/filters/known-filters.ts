@@ -1,4 +1,5 @@
 /** What this gateway knows of filters: above all where the next answer of each begins. Replicas know it too. */
+import { LRUCache } from 'lru-cache'
 import type { FilterRecord } from '#link/filter-records.ts'
 import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
 import type { Clock } from '#io/clock.ts'
@@ -29,9 +30,7 @@ export interface KnownFilter extends Pick<FilterRecord, 'kind' | 'param'> {
 
 interface Kept {
   readonly filter: KnownFilter
-  readonly readMs: number
-  /** Length of the filter's parameter. */
-  readonly characters: number
+  readMs: number
   /** Unsubscribes from pending transactions. */
   readonly leave: () => void
 }
@@ -39,9 +38,12 @@ interface Kept {
 export class KnownFilters {
   readonly #pending: Pick<Pending, 'want'>
   readonly #clock: Clock
-  /** Least recently read first. */
-  readonly #filters = new Map<string, Kept>()
-  #characters = 0
+  readonly #filters = new LRUCache<string, Kept>({
+    max: KNOWN_MAX,
+    maxSize: CHARACTERS_MAX,
+    sizeCalculation: ({ filter }) => JSON.stringify(filter.param).length,
+    dispose: ({ leave }) => leave(),
+  })
 
   constructor(parts: { readonly pending: Pick<Pending, 'want'>; readonly clock: Clock }) {
     this.#pending = parts.pending
@@ -53,34 +55,26 @@ export class KnownFilters {
     this.sweep()
     const kept = this.#filters.get(id)
     if (kept === undefined) return undefined
-    this.#filters.delete(id)
-    this.#filters.set(id, { ...kept, readMs: this.#clock.nowMs() })
+    kept.readMs = this.#clock.nowMs()
     return kept.filter
   }
 
   put(id: string, filter: KnownFilter): void {
     const leave = filter.kind === 'transactions' ? this.#pending.want() : () => {}
-    this.drop(id)
-    const characters = JSON.stringify(filter.param).length
-    this.#characters += characters
-    this.#filters.set(id, { filter, readMs: this.#clock.nowMs(), characters, leave })
+    this.#filters.set(id, { filter, readMs: this.#clock.nowMs(), leave })
     this.sweep()
   }
 
   drop(id: string): void {
-    const kept = this.#filters.get(id)
-    if (kept === undefined) return
     this.#filters.delete(id)
-    this.#characters -= kept.characters
-    kept.leave()
   }
 
   /** Drops filters that were not read for too long. */
   sweep(): void {
-    for (const [id, { readMs }] of this.#filters) {
-      const isFull = this.#filters.size > KNOWN_MAX || this.#characters > CHARACTERS_MAX
-      if (!isFull && this.#clock.nowMs() - readMs < UNREAD_MS_MAX) return
-      this.drop(id)
+    for (;;) {
+      const [oldest] = this.#filters.rvalues()
+      if (oldest === undefined || this.#clock.nowMs() - oldest.readMs < UNREAD_MS_MAX) return
+      this.#filters.pop()
     }
   }
 }

@@ -1,6 +1,7 @@
 /**
  * Caches the code that recent blocks have run, so that each is fetched once. Evicts the least recently used.
  */
+import { LRUCache } from 'lru-cache'
 import { keccak256 } from '#wasm/keccak.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 
@@ -15,30 +16,15 @@ export interface KeptCodes {
 }
 
 export function createKeptCodes(bytesMax = BYTES_MAX): KeptCodes {
-  /** In the order of their last use. */
-  const byHash = new Map<Hex, Uint8Array>()
-  let bytes = 0
+  const byHash = new LRUCache<Hex, Uint8Array>({
+    maxSize: bytesMax,
+    sizeCalculation: (code) => Math.max(1, code.length),
+  })
   return {
     has: (codeHash) => byHash.has(codeHash),
     keep(codes) {
-      for (const code of codes) {
-        const hash = toHex(keccak256(code))
-        if (!byHash.has(hash)) bytes += code.length
-        byHash.set(hash, code)
-      }
-      for (const [hash, code] of byHash) {
-        if (bytes <= bytesMax) break
-        byHash.delete(hash)
-        bytes -= code.length
-      }
+      for (const code of codes) byHash.set(toHex(keccak256(code)), code)
     },
-    of: (codeHashes) =>
-      [...new Set(codeHashes)].flatMap((hash) => {
-        const code = byHash.get(hash)
-        if (code === undefined) return []
-        byHash.delete(hash)
-        byHash.set(hash, code)
-        return [code]
-      }),
+    of: (codeHashes) => [...new Set(codeHashes)].flatMap((hash) => byHash.get(hash) ?? []),
   }
 }

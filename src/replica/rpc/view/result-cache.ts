@@ -3,6 +3,7 @@
  * Entries are keyed by block hash, so a reorganisation makes none of them stale. The cache is bounded by
  * bytes, and evicts the least recently used entry.
  */
+import { LRUCache } from 'lru-cache'
 import type { Meter } from '#io/meter.ts'
 import { EncodedResult } from '#rpc/answer.ts'
 
@@ -29,33 +30,23 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
     { outcome: ['hit', 'miss'] },
   )
   const held = meter.additiveGauge('drover_replica_cache_size_bytes', 'Result cache size.')
-  const entries = new Map<string, Keepable>()
-  let bytes = 0
+  // LRUCache needs a positive size. With `bytesMax` 0, nothing fits anyway.
+  const entries = new LRUCache<string, Keepable>({ maxSize: Math.max(1, Math.floor(bytesMax)) })
 
   const fits = (key: string, made: Keepable): boolean => sizeOf(key, made) <= bytesMax / SHARE_MAX
   const keep = (key: string, made: Keepable): void => {
-    entries.set(key, made)
-    bytes += sizeOf(key, made)
-    for (const [oldest, entry] of entries) {
-      if (bytes <= bytesMax) break
-      entries.delete(oldest)
-      bytes -= sizeOf(oldest, entry)
-    }
-    held.set(bytes)
+    entries.set(key, made, { size: Math.ceil(sizeOf(key, made)) })
+    held.set(entries.calculatedSize)
   }
   const find = (key: string): Keepable | undefined => {
     const found = entries.get(key)
     lookups.add(1, found === undefined ? MISS : HIT)
-    if (found === undefined) return undefined
-    entries.delete(key) // becomes the most recently used
-    entries.set(key, found)
     return found
   }
   return {
     clear() {
       entries.clear()
-      bytes = 0
-      held.set(bytes)
+      held.set(0)
     },
     get<T extends Keepable>(key: string, make: () => T | undefined): T | undefined {
       const found = find(key)

@@ -8,6 +8,7 @@
  * A move also says which block became the head, and at which feed position. So a gateway that skips a head
  * can still notify its users of that head.
  */
+import { LRUCache } from 'lru-cache'
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadChange, HeadMove } from '#chain/block/head-move.ts'
 
@@ -29,18 +30,11 @@ export interface UnknownParent {
 
 /** @param blocksMax blocks whose parents are kept, the newest named ones */
 export function createLineage(blocksMax: number): Lineage {
-  const parents = new Map<BlockHash, BlockRef>()
+  // Lookups use `peek`: only a move that names a block again makes it recent.
+  const parents = new LRUCache<BlockHash, BlockRef>({ max: blocksMax })
   /** 0 for a block that came below a head. */
-  const headAt = new Map<BlockHash, number>()
-  const keep = <T>(map: Map<BlockHash, T>, hash: BlockHash, value: T): void => {
-    map.delete(hash) // a block that is named again counts as new
-    map.set(hash, value)
-    for (const oldest of map.keys()) {
-      if (map.size <= blocksMax) break
-      map.delete(oldest)
-    }
-  }
-  const learnParent: Lineage['learnParent'] = (block, parent) => keep(parents, block, parent)
+  const headAt = new LRUCache<BlockHash, number>({ max: blocksMax })
+  const learnParent: Lineage['learnParent'] = (block, parent) => void parents.set(block, parent)
   const learnBranch = (blocks: readonly BlockRef[], join: BlockRef): void => {
     for (const [i, { hash }] of blocks.entries()) learnParent(hash, blocks[i - 1] ?? join)
   }
@@ -50,12 +44,12 @@ export function createLineage(blocksMax: number): Lineage {
       if (change === 'cut') return
       learnBranch(change.removed.toReversed(), change.join)
       learnBranch(change.added, change.join)
-      for (const { hash } of change.added) keep(headAt, hash, headAt.get(hash) ?? 0)
+      for (const { hash } of change.added) headAt.set(hash, headAt.peek(hash) ?? 0)
       const { hash } = change.added.at(-1) ?? change.join
       // A replica that is linked later tells older moves again.
-      keep(headAt, hash, Math.max(position, headAt.get(hash) ?? 0))
+      headAt.set(hash, Math.max(position, headAt.peek(hash) ?? 0))
     },
-    headAt: (block) => headAt.get(block) || undefined,
+    headAt: (block) => headAt.peek(block) || undefined,
     isNamed: (block) => headAt.has(block),
     between(from, to) {
       const removed: BlockRef[] = []
@@ -64,7 +58,7 @@ export function createLineage(blocksMax: number): Lineage {
       while (!sameBlock(old, young)) {
         const isOld = old.number >= young.number
         const at = isOld ? old : young
-        const parent = parents.get(at.hash)
+        const parent = parents.peek(at.hash)
         if (parent?.number !== at.number - 1) return { parentless: at }
         if (isOld) old = parent
         else young = parent
