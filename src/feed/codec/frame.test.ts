@@ -335,7 +335,7 @@ test('a newer schema and an unknown kind are refused by name, and random bytes a
     return 'nothing was thrown'
   }
   const made = (fields: object) =>
-    toBinary(RecordSchema, create(RecordSchema, { schema: 1, kind: 'beat', ...fields }))
+    toBinary(RecordSchema, create(RecordSchema, { schema: 1, kind: 'heartbeat', ...fields }))
   assert.equal(
     code(() => decodeRecord(made({ schema: RECORD_VERSIONS_READ.to + 1 }))),
     'wire/newer-schema',

@@ -20,27 +20,20 @@ import {
 import { digest, fixed, hash, level, malformed, name, number, place, ref, refFields } from './convert.ts'
 import {
   type HeadEvent as HeadEventMessage,
-  type LivingBase as LivingBaseMessage,
   type ScheduledFork as ForkMessage,
   type Rebase as RebaseMessage,
   type Record as RecordMessage,
   RecordSchema,
+  type StartBlock as StartBlockMessage,
 } from './gen/drover/feed/v1/feed_pb.js'
 import { create, fromBinary, toBinary } from './protobuf.ts'
 import { isWithin, rangeText, RECORD_VERSIONS_READ } from '#net/versions.ts'
 import { FORK_KEY, type ToldFork } from '#chain/fork/rules.ts'
 
-const KINDS: readonly string[] = [
-  'generation',
-  'framePart',
-  'headEvent',
-  'beat',
-  'maintenanceLease',
-  'maintenanceRelease',
-  'schemaRaise',
-  'rebase',
-  'fence',
-] satisfies RecordBody['kind'][]
+/** On the wire, a record's kind is the name of its body field. */
+const KINDS: readonly string[] = RecordSchema.oneofs.flatMap(({ fields }) =>
+  fields.map(({ localName }) => localName),
+)
 
 /** Limit of the parts of one frame. The largest legal block has a few MB, and a part has up to 900 KB. */
 const PARTS_MAX = 256
@@ -51,15 +44,16 @@ type BodyMessage = RecordMessage['body']
 
 export function encodeRecord(record: FeedRecord): Uint8Array {
   const { body, epoch, sequence, writtenAtMs = 0, ...envelope } = record
+  const encoded = encodeBody(body)
   return toBinary(
     RecordSchema,
     create(RecordSchema, {
-      kind: body.kind,
+      kind: encoded.case,
       ...envelope,
       epoch: BigInt(epoch),
       sequence: BigInt(sequence),
       writtenAtMs: BigInt(writtenAtMs),
-      body: encodeBody(body) as never,
+      body: encoded as never,
     }),
   )
 }
@@ -95,7 +89,7 @@ function parse(bytes: Uint8Array): RecordMessage {
   }
 }
 
-function encodeBody(body: RecordBody): object {
+function encodeBody(body: RecordBody): { case: NonNullable<BodyMessage['case']>; value: object } {
   switch (body.kind) {
     case 'generation':
       return { case: 'generation', value: encodeGeneration(body) }
@@ -104,10 +98,17 @@ function encodeBody(body: RecordBody): object {
     case 'headEvent':
       return { case: 'headEvent', value: encodeHeadEvent(body) }
     case 'beat':
-      return { case: 'beat', value: encodeBeat(body) }
+      return { case: 'heartbeat', value: encodeBeat(body) }
     case 'maintenanceLease': {
       const { lease, client, reason, others, alarmAfterMs, override } = body
-      const value = { lease, clientId: client, reason, others, alarmAfterMs: BigInt(alarmAfterMs), override }
+      const value = {
+        lease,
+        clientId: client,
+        reason,
+        minOtherClients: others,
+        alarmAfterMs: BigInt(alarmAfterMs),
+        override,
+      }
       return { case: 'maintenanceLease', value }
     }
     case 'maintenanceRelease':
@@ -147,10 +148,10 @@ function decodeKnown(body: BodyMessage): RecordBody {
         baseHeader: value.baseHeader,
         baseStateRoot: digest(value.baseStateRoot, 'base state root'),
         settings: {
-          agree: value.settings?.agree ?? 1,
-          ...(value.settings?.goesBack && { goesBack: true }),
+          agree: value.settings?.masterQuorum ?? 1,
+          ...(value.settings?.allowRewind && { goesBack: true }),
         },
-        ...(value.living && { living: decodeLiving(value.living) }),
+        ...(value.startBlock && { living: decodeLiving(value.startBlock) }),
       }
     }
     case 'framePart':
@@ -167,10 +168,10 @@ function decodeKnown(body: BodyMessage): RecordBody {
           level: level(entry.level),
         })),
         ...(value.clientId !== '' && { client: value.clientId }),
-        ...(value.heardAtMs > 0n && { heardAtMs: Number(value.heardAtMs) }),
+        ...(value.receivedAtMs > 0n && { heardAtMs: Number(value.receivedAtMs) }),
       }
     }
-    case 'beat': {
+    case 'heartbeat': {
       const { value } = body
       return {
         kind: 'beat',
@@ -181,12 +182,14 @@ function decodeKnown(body: BodyMessage): RecordBody {
           ...(value.clientEnode !== '' && { enode: value.clientEnode }),
         },
         ...(value.forks.length > 0 && { forks: value.forks.slice(-BEAT_FORKS_MAX).map(decodeFork) }),
-        ...(value.livingFrom !== undefined && { livingFrom: number(value.livingFrom, 'living base') }),
-        ...(value.readTo !== undefined && { readTo: number(value.readTo, 'read position') }),
+        ...(value.startBlockNumber !== undefined && {
+          livingFrom: number(value.startBlockNumber, 'start block'),
+        }),
+        ...(value.readPosition !== undefined && { readTo: number(value.readPosition, 'read position') }),
       }
     }
     case 'maintenanceLease': {
-      const { lease, clientId, reason, others, alarmAfterMs, override } = body.value
+      const { lease, clientId, reason, minOtherClients: others, alarmAfterMs, override } = body.value
       return {
         kind: 'maintenanceLease',
         ...{ lease, client: clientId, reason, others, override },
@@ -219,16 +222,16 @@ function encodeGeneration(body: Generation): object {
     base: refFields(body.base),
     baseHeader: body.baseHeader,
     baseStateRoot: fromHex(body.baseStateRoot),
-    settings: { agree: body.settings.agree, goesBack: body.settings.goesBack === true },
-    ...(body.living && { living: encodeLiving(body.living) }),
+    settings: { masterQuorum: body.settings.agree, allowRewind: body.settings.goesBack === true },
+    ...(body.living && { startBlock: encodeLiving(body.living) }),
   }
 }
 
 function encodeLiving(living: LivingBase): object {
-  return { chainConfig: living.chainConfig, hashesBelow: living.hashesBelow, ...marksFields(living) }
+  return { chainConfig: living.chainConfig, ancestorHashes: living.hashesBelow, ...marksFields(living) }
 }
 
-function decodeLiving({ chainConfig, hashesBelow, ...marks }: LivingBaseMessage): LivingBase {
+function decodeLiving({ chainConfig, ancestorHashes: hashesBelow, ...marks }: StartBlockMessage): LivingBase {
   if (hashesBelow.length % 32 !== 0 || hashesBelow.length > 32 * HASHES_BELOW_MAX)
     throw malformed(`the hashes below the base are ${hashesBelow.length} bytes`)
   return { chainConfig, hashesBelow, ...marksOf(marks) }
@@ -236,19 +239,20 @@ function decodeLiving({ chainConfig, hashesBelow, ...marks }: LivingBaseMessage)
 
 function encodeRebase({ after, base, baseHeader, living, client = '' }: Rebase): object {
   return {
-    after: refFields(after),
+    previousHead: refFields(after),
     base: refFields(base),
     baseHeader,
-    living: encodeLiving(living),
+    startBlock: encodeLiving(living),
     clientId: client,
   }
 }
 
-function decodeRebase({ after, base, baseHeader, living, clientId }: RebaseMessage): Rebase {
-  if (living === undefined) throw malformed('a rebase does not say what a reader needs to know of its base')
+function decodeRebase({ previousHead, base, baseHeader, startBlock, clientId }: RebaseMessage): Rebase {
+  if (startBlock === undefined)
+    throw malformed('a rebase does not say what a reader needs to know of its base')
   return {
-    ...{ kind: 'rebase', after: ref(after, 'head before the gap'), base: ref(base, 'base') },
-    ...{ baseHeader, living: decodeLiving(living) },
+    ...{ kind: 'rebase', after: ref(previousHead, 'head before the gap'), base: ref(base, 'base') },
+    ...{ baseHeader, living: decodeLiving(startBlock) },
     ...(clientId !== '' && { client: clientId }),
   }
 }
@@ -292,7 +296,7 @@ function encodeHeadEvent(body: HeadEvent): object {
       level: place(LEVELS, entry.level),
     })),
     clientId: body.client ?? '',
-    heardAtMs: BigInt(body.heardAtMs ?? 0),
+    receivedAtMs: BigInt(body.heardAtMs ?? 0),
   }
 }
 
@@ -315,10 +319,10 @@ function encodeBeat(body: Beat): object {
     clientId: body.client.id,
     clientVersion: body.client.version,
     clientEnode: body.client.enode ?? '',
-    ...(body.livingFrom !== undefined && { livingFrom: BigInt(body.livingFrom) }),
-    ...(body.readTo !== undefined && { readTo: BigInt(body.readTo) }),
+    ...(body.livingFrom !== undefined && { startBlockNumber: BigInt(body.livingFrom) }),
+    ...(body.readTo !== undefined && { readPosition: BigInt(body.readTo) }),
     forks: (body.forks ?? []).map(({ key, at, blob, value = '', isRefused = false }) => ({
-      ...{ key, at: BigInt(at), value, refused: isRefused },
+      ...{ key, activation: BigInt(at), value, unsupported: isRefused },
       ...(blob && {
         blobTarget: blob.target,
         blobMax: blob.max,
@@ -330,7 +334,7 @@ function encodeBeat(body: Beat): object {
 
 const BEAT_FORKS_MAX = 64
 
-function decodeFork({ key, at, value, refused, ...blob }: ForkMessage): ToldFork {
+function decodeFork({ key, activation: at, value, unsupported, ...blob }: ForkMessage): ToldFork {
   if (!FORK_KEY.test(key) || at === 0n) throw malformed('a beat names a fork that is none')
   const { blobTarget: target, blobMax: max, blobBaseFeeUpdateFraction: baseFeeUpdateFraction } = blob
   return {
@@ -338,6 +342,6 @@ function decodeFork({ key, at, value, refused, ...blob }: ForkMessage): ToldFork
     at: Number(at),
     ...(max > 0 && { blob: { target, max, baseFeeUpdateFraction } }),
     ...(value !== '' && { value }),
-    ...(refused && { isRefused: true }),
+    ...(unsupported && { isRefused: true }),
   }
 }
