@@ -7,7 +7,7 @@
  */
 import { existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join, relative } from 'node:path'
-import { build, type Plugin } from 'esbuild'
+import { build, type BuildOptions, type Plugin } from 'esbuild'
 import { withConstants } from './constants.ts'
 
 export const ROOT = join(import.meta.dirname, '..', '..')
@@ -33,9 +33,8 @@ export async function bundle(root = ROOT): Promise<string> {
   const { dependencies } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
     dependencies: object
   }
-  const { outputFiles } = await build({
+  const options = {
     absWorkingDir: root,
-    entryPoints,
     entryNames: '[name]',
     outdir: dist,
     bundle: true,
@@ -52,7 +51,12 @@ export async function bundle(root = ROOT): Promise<string> {
       keptNotices,
     ],
     write: false,
-  })
+  } satisfies BuildOptions
+  // Commands load on demand, which splits their code into many small chunks. Worker threads start faster from a
+  // build of their own, which has a few large ones.
+  const groups = Map.groupBy(entryPoints, (entry) => entry.includes('workers')).values()
+  const builds = await Promise.all([...groups].map((group) => build({ ...options, entryPoints: group })))
+  const outputFiles = builds.flatMap((result) => result.outputFiles)
   mkdirSync(dist, { recursive: true })
   for (const old of globSync('*', { cwd: dist }))
     if (!outputFiles.some(({ path }) => basename(path) === old)) rmSync(join(dist, old))
