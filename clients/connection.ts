@@ -1,17 +1,17 @@
 /**
- * JSON-RPC over a WebSocket that outlives its gateway. After a loss it connects again, repeats the unanswered
- * requests, and resumes each subscription behind its last cursor (docs/subscriptions.md#cursors). A subscriber gets
- * each event once and in order, or a `GapError`.
+ * A reconnecting JSON-RPC client over WebSocket. When the connection drops, it reconnects, resends the
+ * pending requests, and resumes each subscription after its last cursor (docs/subscriptions.md#cursors). A
+ * subscriber receives each event exactly once and in order, or else a `GapError`.
  *
- * It needs only the standard `WebSocket`, so it imports nothing.
+ * It needs only the standard `WebSocket` and has no imports.
  */
 
 export interface ConnectionOptions {
-  /** Time for the answer to a request, new connections included. Default: 35,000, above the gateway's own limit. */
+  /** Request timeout, including reconnects. Default: 35,000, which is above the gateway's own timeout. */
   readonly timeoutMs?: number
-  /** A connection that is silent for this time is probed, and replaced after twice this time. Default: 10,000. */
+  /** An idle connection is probed after this time, and replaced after twice this time. Default: 10,000. */
   readonly silenceMs?: number
-  /** Called for each lost connection and each failed attempt. Attempts go on until `close`. */
+  /** Called for each lost connection and each failed attempt. Retries continue until `close`. */
   readonly onDisconnect?: (url: string) => void
 }
 
@@ -28,11 +28,11 @@ export interface Response {
 
 export interface Listener {
   readonly onEvent: (result: unknown) => void
-  /** After a `GapError` the subscription goes on. After any other error it has ended. */
+  /** The subscription continues after a `GapError`. Any other error ends it. */
   readonly onError: (error: Error) => void
 }
 
-/** Events may be missing. The subscription runs again already, so `eth_getLogs` can close the gap. */
+/** Events may have been missed. The subscription has already restarted, so `eth_getLogs` can fill the gap. */
 export class GapError extends Error {
   override readonly name = 'GapError'
 
@@ -45,7 +45,7 @@ interface Subscription extends Listener {
   readonly id: string
   readonly params: readonly unknown[]
   cursor?: string | undefined
-  /** Reported as soon as the subscription runs again. */
+  /** Reported once the subscription has restarted. */
   gap?: GapError | undefined
 }
 
@@ -63,30 +63,30 @@ interface Message extends Response {
 
 const WITH_CURSORS: readonly unknown[] = ['newHeads', 'logs', 'transactionReceipts']
 const TRY_AGAIN = -32005
-/** About three minutes, at one gateway. */
+/** About three minutes of retries against one gateway. */
 const SUBSCRIBE_ATTEMPTS_MAX = 100
 const PAUSE_MS_MIN = 100
 const PAUSE_MS_MAX = 2_500
 /** RFC 6455 §7.4.1. */
 const MESSAGE_TOO_LONG = 1009
-const TOO_LONG: Response = { error: { code: -32600, message: 'the request is too long for the gateway' } }
-const TIMED_OUT: Response = { error: { code: -32002, message: 'no gateway has answered in time' } }
-/** The code is that of EIP-1193. */
+const TOO_LONG: Response = { error: { code: -32600, message: 'request too large for the gateway' } }
+const TIMED_OUT: Response = { error: { code: -32002, message: 'request timed out: no gateway responded' } }
+/** EIP-1193's "disconnected" error code. */
 const CLOSED: Response = { error: { code: 4900, message: 'the connection was closed' } }
-const CHANGES_LOST: Response = { error: { code: 4900, message: 'the connection was lost, and changes of the filter may be missing' } }
-/** A gateway that is cut off from its cluster cannot answer it. */
+const CHANGES_LOST: Response = { error: { code: 4900, message: 'connection lost: filter changes may be missing' } }
+/** Liveness probe. It fails on a gateway that is partitioned from its cluster. */
 const PROBE = '{"jsonrpc":"2.0","id":0,"method":"eth_blockNumber","params":[]}'
 
 export class Connection {
   readonly #urls: readonly string[]
   readonly #options: ConnectionOptions
   readonly #unanswered = new Map<number, Call>()
-  /** Our ids, which never change. */
+  /** Local ids of the open subscriptions. They are stable across reconnects. */
   readonly #wanted = new Set<string>()
-  /** By the ids that the present gateway has given. */
+  /** Active subscriptions, keyed by the id that the current gateway assigned. */
   readonly #running = new Map<string, Subscription>()
   #socket: WebSocket | undefined
-  /** Watches the socket, or makes the next one. */
+  /** The idle timer while connected, and the reconnect timer otherwise. */
   #timer: ReturnType<typeof setTimeout> | undefined
   #lastId = 0
   #losses = 0
@@ -94,23 +94,25 @@ export class Connection {
   #isClosed = false
 
   /**
-   * @param urls gateways of one cluster, tried in turns
-   * @throws TypeError unless there is a URL and each begins with `ws://` or `wss://`
+   * Starts connecting immediately.
+   *
+   * @param urls gateways of one cluster, tried round-robin
+   * @throws TypeError if there is no URL, or one does not start with `ws://` or `wss://`
    */
   constructor(urls: string | readonly string[], options: ConnectionOptions = {}) {
     this.#urls = [urls].flat()
     if (this.#urls.length === 0 || !this.#urls.every((url) => /^wss?:\/\//.test(url) && URL.canParse(url)))
-      throw new TypeError('name one or more gateways, as in ws://127.0.0.1:8545')
+      throw new TypeError('expected one or more gateway URLs, such as ws://127.0.0.1:8545')
     this.#options = options
     this.#connect()
   }
 
-  /** The gateway that is used or tried now. */
+  /** The gateway that is currently connected or being dialled. */
   get url(): string {
     return this.#urls[this.#losses % this.#urls.length] as string
   }
 
-  /** A timeout is the error -32002, and a closed connection 4900. */
+  /** Sends a request. Resolves with error -32002 on timeout, and with 4900 if the connection is closed. */
   request(method: string, params: unknown = []): Promise<Response> {
     if (this.#isClosed) return Promise.resolve(CLOSED)
     return new Promise((resolve) => {
@@ -123,9 +125,10 @@ export class Connection {
   }
 
   /**
-   * Events begin when a gateway first grants the subscription.
-   * @param params those of `eth_subscribe`
-   * @returns the id for `unsubscribe`
+   * Opens a subscription. Events start when a gateway first accepts it.
+   *
+   * @param params the parameters of `eth_subscribe`
+   * @returns the id to pass to `unsubscribe`
    */
   subscribe(params: readonly unknown[], listener: Listener): `0x${string}` {
     const id = `0x${(++this.#lastId).toString(16)}` as const
@@ -134,7 +137,11 @@ export class Connection {
     return id
   }
 
-  /** No event follows. @returns whether there was such a subscription */
+  /**
+   * Cancels a subscription; no further events are delivered.
+   *
+   * @returns whether the subscription existed
+   */
   unsubscribe(id: string): boolean {
     for (const [theirs, subscription] of this.#running) if (subscription.id === id) this.#end(theirs)
     return this.#wanted.delete(id)
@@ -159,7 +166,7 @@ export class Connection {
     this.#watch()
   }
 
-  /** A gateway whose machine is gone never closes its sockets. */
+  /** Restarts the idle timer. It is needed because a gateway whose host has died never closes its sockets. */
   #watch(): void {
     const { silenceMs = 10_000 } = this.#options
     clearTimeout(this.#timer)
@@ -173,7 +180,7 @@ export class Connection {
     if (this.#isClosed) return
     const { url } = this
     this.#hangUp()
-    // The gateway may have sent the answer. A repeat would then skip its changes.
+    // The gateway may already have sent the response, in which case a retry would skip those changes.
     for (const [id, { method }] of this.#unanswered)
       if (method === 'eth_getFilterChanges') this.#settle(id, CHANGES_LOST)
     for (const subscription of this.#running.values()) {
@@ -196,7 +203,7 @@ export class Connection {
     socket.close()
   }
 
-  /** A repeat of this request would end the next connection too. */
+  /** Fails the largest pending request, because resending it would close the next connection too. */
   #refuseLongest(): void {
     const [longest] = [...this.#unanswered].sort(([, a], [, b]) => b.text.length - a.text.length)
     if (longest !== undefined) this.#settle(longest[0], TOO_LONG)
@@ -204,7 +211,7 @@ export class Connection {
 
   #take(message: Message): void {
     const { id, method, params } = message
-    // A gateway that refuses all requests and the probe is cut off. Another one may not be.
+    // A gateway that rejects every request and the probe is partitioned. Another one may be healthy.
     const isRefusal = message.error?.code === TRY_AGAIN
     if (isRefusal && id === 0 && this.#urls.length > 1) return this.#reconnect()
     this.#lossesInARow = 0
@@ -216,7 +223,10 @@ export class Connection {
     if (method === 'eth_subscription') subscription.onEvent(params.result)
   }
 
-  /** With a callback, because the first notification may be read before a promise would go on. */
+  /**
+   * Sends `eth_subscribe`. Uses a callback because the first notification may arrive before a promise
+   * continuation runs.
+   */
   #begin(subscription: Subscription, attempt = 0): void {
     if (!this.#wanted.has(subscription.id)) return
     const [kind, criteria] = subscription.params
@@ -230,7 +240,7 @@ export class Connection {
       else if (subscription.cursor !== undefined)
         this.#begin({ ...subscription, cursor: undefined, gap: new GapError(error.message) })
       else if (this.#wanted.delete(subscription.id))
-        subscription.onError(new Error(`the subscription was refused: ${error.message}`, { cause: error }))
+        subscription.onError(new Error(`subscription rejected: ${error.message}`, { cause: error }))
     })
   }
 
@@ -268,7 +278,9 @@ function hasCursors({ params }: Subscription): boolean {
   return WITH_CURSORS.includes(params[0])
 }
 
-/** Partly random, so that the clients of a restarted gateway do not all return at once. */
+/**
+ * Exponential backoff with jitter, so that the clients of a restarted gateway do not all reconnect at once.
+ */
 function pauseMs(attempt: number): number {
   return Math.min(PAUSE_MS_MAX, PAUSE_MS_MIN * 2 ** attempt) * (0.5 + Math.random() / 2)
 }

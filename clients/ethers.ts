@@ -1,22 +1,22 @@
-/** A provider for ethers 6 whose subscriptions survive their gateway (README.md). */
+/** An ethers 6 provider whose subscriptions survive the loss of a gateway (see README.md). */
 import { type JsonRpcApiProviderOptions, Log, type Networkish, type ProviderEvent, SocketProvider } from 'ethers'
 import { Connection, type ConnectionOptions, type Response } from './connection.ts'
 
 export interface DroverProviderOptions extends ConnectionOptions, JsonRpcApiProviderOptions {
-  /** Gets each log that a reorganisation removes, once for each filter that matches it. ethers itself drops them. */
+  /** Called for each log that a reorg removes, once per matching filter. ethers itself drops such logs. */
   readonly onRemovedLog?: (log: Log) => void
 }
 
 /**
- * Takes the place of `WebSocketProvider`. It connects at once, until `destroy()`. Its event `error` gets a `GapError`
- * if a subscription could not be resumed.
+ * A replacement for `WebSocketProvider`. It connects immediately and reconnects until `destroy()`. It emits a
+ * `GapError` on the `error` event if a subscription could not be resumed.
  */
 export class DroverProvider extends SocketProvider {
   readonly #connection: Connection
   readonly #onRemovedLog: DroverProviderOptions['onRemovedLog']
   #lastEmit: Promise<unknown> = Promise.resolve()
 
-  /** @param urls gateways of one cluster, tried in turns */
+  /** @param urls gateways of one cluster, tried round-robin */
   constructor(
     urls: string | readonly string[],
     network?: Networkish,
@@ -33,7 +33,9 @@ export class DroverProvider extends SocketProvider {
     await this._processMessage(JSON.stringify({ ...(await this.#answer(method, params)), id }))
   }
 
-  /** Logs take turns, because ethers calls its listeners late, and a removal must not overtake its log. */
+  /**
+   * Emits logs sequentially: ethers calls listeners asynchronously, and a removal must not overtake its log.
+   */
   override emit(event: ProviderEvent, ...args: unknown[]): Promise<boolean> {
     const [log] = args
     if (!(log instanceof Log)) return super.emit(event, ...args)

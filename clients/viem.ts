@@ -1,4 +1,4 @@
-/** A transport for viem 2 whose subscriptions survive their gateway (README.md). */
+/** A viem 2 transport whose subscriptions survive the loss of a gateway (see README.md). */
 import { createTransport, RpcRequestError, type Transport, type WebSocketTransport } from 'viem'
 import { Connection, type ConnectionOptions } from './connection.ts'
 
@@ -8,16 +8,18 @@ type Subscribe = NonNullable<ReturnType<WebSocketTransport>['value']>['subscribe
 export type DroverTransport = Transport<'webSocket', { subscribe: Subscribe; close(): void }>
 
 /**
- * Takes the place of `webSocket()`. It connects at once, until `client.transport.close()`. The `onError` of a watcher
- * gets a `GapError` if its subscription could not be resumed.
- * @param urls gateways of one cluster, tried in turns
+ * Creates a transport that replaces `webSocket()`. It connects immediately and reconnects until
+ * `client.transport.close()`. A watcher's `onError` receives a `GapError` if its subscription could not be
+ * resumed.
+ *
+ * @param urls gateways of one cluster, tried round-robin
  */
 export function drover(urls: string | readonly string[], options?: ConnectionOptions): DroverTransport {
   const connection = new Connection(urls, options)
   const request = async (body: { method: string; params?: unknown }): Promise<never> => {
     const { result, error } = await connection.request(body.method, body.params)
     if (error !== undefined) throw new RpcRequestError({ body, error, url: connection.url })
-    return result as never // viem knows the type from the method
+    return result as never // viem infers the type from the method
   }
   const subscribe: Subscribe = async ({ params, onData, onError = () => {} }) => {
     const envelope = { jsonrpc: '2.0', id: 0 } as const

@@ -113,7 +113,7 @@ export function renderMetrics(): string {
   )
   const conditions = Object.entries(CONDITIONS).map(([code, { says, remedy, ready }]) => {
     const roles = rolesWith(code).join(', ') || 'any'
-    return `| \`${code}\` | ${roles} | ${says} | ${ready === 'away' ? '503' : '200'} | ${remedy} |`
+    return `| \`${code}\` | ${roles} | ${says} | ${ready === 'unready' ? '503' : '200'} | ${remedy} |`
   })
   return `# Metrics
 

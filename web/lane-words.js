@@ -32,7 +32,7 @@ function stateText({ state, role, behind, active, version }, isLeaderKnown) {
   if (state !== 'at head') return state
   if (role === 'client') return (version ?? '').replace(/\/v?/, ' ').split(/[-/+]/)[0] ?? ''
   if (role === 'master' && !isLeaderKnown) return 'master'
-  if (role === 'master') return active ? 'master, publishes' : 'master, stands by'
+  if (role === 'master') return active ? 'leader' : 'standby'
   if (role === 'gateway') return 'to users'
   return active ? 'replica' : 'replica, not asked'
 }

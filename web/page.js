@@ -22,7 +22,7 @@ const isLost = () => status !== undefined && Date.now() - heardAt > SILENT_MS
 
 /** Without a gateway, the page cannot know what users get. */
 const isGatewayGone = () =>
-  status?.members.some(({ role, state }) => role === 'gateway' && state === 'gone') === true
+  status?.members.some(({ role, state }) => role === 'gateway' && state === 'down') === true
 
 /** An old "all is well" is worse than none. @returns {Verdict} */
 const silence = () => ({

@@ -50,7 +50,7 @@ function delay({ blocks }) {
 
 /** @param {ClusterStatus} status */
 function load({ traffic, members }) {
-  if (members.some(({ role, state }) => role === 'gateway' && state === 'gone'))
+  if (members.some(({ role, state }) => role === 'gateway' && state === 'down'))
     return ['Requests', 'Time to answer'].map((name) => figure(name, '–', 'no gateway, no answer'))
   const { failed, perSecond, p50Ms, p99Ms } = traffic
   const failures = failed === null ? '' : `${failed === 0 ? 'none' : count(failed)} failed in the last minute`

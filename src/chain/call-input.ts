@@ -1,9 +1,12 @@
-/** The arguments of a call, as `rpc/decode/` reads them and `evm/` runs them (geth's internal/ethapi). */
+/**
+ * The arguments and overrides of `eth_call` and related methods, as the RPC layer decodes them and `evm/`
+ * runs them. Modelled on geth's internal/ethapi.
+ */
 import type { Withdrawal } from '#chain/block/frame.ts'
 import type { AccessListItem, Authorization } from '#chain/transaction/transaction.ts'
 import type { Hex } from '#lib/bytes.ts'
 
-/** What eth_call and eth_estimateGas take. */
+/** The transaction object of `eth_call` and `eth_estimateGas`. */
 export interface CallInput {
   readonly from?: Uint8Array
   readonly to?: Uint8Array
@@ -25,13 +28,13 @@ export interface AccountOverride {
   readonly nonce?: bigint
   readonly balance?: bigint
   readonly code?: Uint8Array
-  /** All of the account's storage, 32-byte values by 32-byte keys. */
+  /** Replaces the account's entire storage. Keys and values are 32 bytes. */
   readonly state?: ReadonlyMap<Hex, Uint8Array>
-  /** Single slots of it. Not with `state`. */
+  /** Replaces individual slots. Mutually exclusive with `state`. */
   readonly stateDiff?: ReadonlyMap<Hex, Uint8Array>
   readonly movePrecompileTo?: Uint8Array
 }
-/** By address, in lower case. */
+/** Account overrides by lower-case address. */
 export type StateOverrides = ReadonlyMap<Hex, AccountOverride>
 
 export interface BlockOverrides {
@@ -46,9 +49,9 @@ export interface BlockOverrides {
   readonly blobBaseFee?: bigint
 }
 
-/** Of a simulated block, which has a header of its own. */
+/** Overrides for a block of `eth_simulateV1`, which gets its own header. */
 export interface HeaderOverrides extends BlockOverrides {
-  /** Of the parent's beacon block (EIP-4788). */
+  /** The parent beacon block root (EIP-4788). */
   readonly beaconRoot?: Uint8Array
   readonly withdrawals?: readonly Withdrawal[]
 }

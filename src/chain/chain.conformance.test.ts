@@ -28,7 +28,7 @@ const load = () => {
 }
 
 test(
-  'the blocks of the conformance chain are linked, match their headers, and keep their bytes when encoded again',
+  'conformance chain blocks are linked, match their headers and re-encode identically',
   needs('execution-apis'),
   () => {
     const { genesis, blocks } = load()
@@ -51,7 +51,7 @@ test(
   },
 )
 
-test('base fee and excess blob gas of each block follow from its parent', needs('execution-apis'), () => {
+test('nextBaseFee and nextExcessBlobGas match every conformance chain block', needs('execution-apis'), () => {
   const { genesis, blocks } = load()
   let parent = genesis.header
   let blobs = 0
@@ -73,28 +73,24 @@ test('base fee and excess blob gas of each block follow from its parent', needs(
   assert.ok(blobs > 10)
 })
 
-test(
-  'a flipped bit anywhere in a block is refused, or the block no longer matches its header',
-  needs('execution-apis'),
-  () => {
-    const { blocks } = load()
-    const { rlp, block } =
-      blocks.findLast((entry) => entry.block.transactions.length > 2) ?? assert.fail('a block')
-    for (let at = 0; at < rlp.length; at += 7) {
-      const flipped = Uint8Array.from(rlp)
-      flipped[at] = (flipped[at] as number) ^ (1 << (at % 8))
-      let differs: boolean
-      try {
-        const read = blockFromRlp(decodeRlpAt(flipped, 0).item)
-        differs =
-          read.header.hash !== block.header.hash || blockDifference({ ...read, senders: [] }) !== undefined
-      } catch {
-        differs = true
-      }
-      assert.ok(differs, `byte ${at} (${toHex(flipped.subarray(at, at + 1))})`)
+test('a bit flip anywhere in a block fails decoding or header verification', needs('execution-apis'), () => {
+  const { blocks } = load()
+  const { rlp, block } =
+    blocks.findLast((entry) => entry.block.transactions.length > 2) ?? assert.fail('a block')
+  for (let at = 0; at < rlp.length; at += 7) {
+    const flipped = Uint8Array.from(rlp)
+    flipped[at] = (flipped[at] as number) ^ (1 << (at % 8))
+    let differs: boolean
+    try {
+      const read = blockFromRlp(decodeRlpAt(flipped, 0).item)
+      differs =
+        read.header.hash !== block.header.hash || blockDifference({ ...read, senders: [] }) !== undefined
+    } catch {
+      differs = true
     }
-  },
-)
+    assert.ok(differs, `byte ${at} (${toHex(flipped.subarray(at, at + 1))})`)
+  }
+})
 
 test('parseGenesis computes the hash that the conformance chain builds on', needs('execution-apis'), () => {
   const { genesis, blocks } = load()

@@ -1,4 +1,7 @@
-/** Recorded answers of execution clients: blocks and transactions must be rebuilt from them byte for byte. */
+/**
+ * Checks that headers and transactions are rebuilt byte for byte from recorded responses of execution
+ * clients.
+ */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -25,7 +28,7 @@ function answers(method: string): Json[] {
   )
 }
 
-test('headers rebuilt from a client’s answers have their hashes', needs('execution-apis'), () => {
+test('headerFromJson reproduces the hashes in recorded client responses', needs('execution-apis'), () => {
   const blocks = [...answers('eth_getBlockByNumber'), ...answers('eth_getBlockByHash')]
   for (const block of blocks) {
     const header = headerFromJson(block)
@@ -39,7 +42,7 @@ test('headers rebuilt from a client’s answers have their hashes', needs('execu
 })
 
 test(
-  'transactions rebuilt from a client’s answers have their hashes and their senders',
+  'transactionFromJson reproduces the hashes and senders in recorded client responses',
   needs('execution-apis'),
   () => {
     const inBlocks = [...answers('eth_getBlockByNumber'), ...answers('eth_getBlockByHash')].flatMap((block) =>
@@ -71,7 +74,7 @@ test(
   },
 )
 
-test('the recovered senders of real transactions equal those in their traces', needs('geth-traces'), () => {
+test('recoverSender matches the senders in traces of real transactions', needs('geth-traces'), () => {
   const dir = join(testData('geth-traces'), 'call_tracer')
   let count = 0
   for (const name of readdirSync(dir)) {

@@ -5,14 +5,15 @@
 export const PARTS = ['state', 'index', 'all'] as const
 export type Part = (typeof PARTS)[number]
 
-/** What a call reads. */
+/** The part that an RPC method reads. */
 export type NeededPart = Part | 'headers'
 
+/** Returns whether a replica that holds the part `held` can serve a request that reads `needed`. */
 export function covers(held: NeededPart, needed: NeededPart): boolean {
   return held === 'all' || needed === 'headers' || held === needed
 }
 
-/** The smallest part that covers both. */
+/** Returns the smallest part that covers both `a` and `b`. */
 export function unionOf(a: NeededPart, b: NeededPart): NeededPart {
   return covers(a, b) ? a : covers(b, a) ? b : 'all'
 }

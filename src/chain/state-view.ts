@@ -1,12 +1,12 @@
 /**
- * Synchronous reads of the state at one block, for the EVM and all state methods of JSON-RPC. A view fills
- * buffers of the caller, so frequent reads allocate nothing.
+ * The `StateView` interface: synchronous reads of the state at one block, for the EVM and all JSON-RPC state
+ * methods. A view writes into the caller's buffers, so frequent reads allocate nothing.
  */
 import type { Address, Hash32 } from './block/block-ref.ts'
 
 /**
- * `missing`: the store does not have this key (a lazy base, a witness). The caller fetches the key and runs
- * again. A missing key must never count as absent.
+ * The result of a state read. `missing` means that the key is not available locally, as with partial state or
+ * a witness; the caller must fetch it and retry. A missing key must never be treated as absent.
  */
 export const Lookup = { missing: -1, absent: 0, found: 1 } as const
 export type Lookup = (typeof Lookup)[keyof typeof Lookup]
@@ -23,14 +23,11 @@ export interface StateView {
   /** Writes 32 bytes to `out`; zeros where absent. `slot` is 32 bytes. */
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup
   /**
-   * True where any slot of the account is not zero. Views for block execution have this method, because
-   * `cleared` of a delta needs it before Cancun.
+   * Returns whether the account has any non-zero slot. Views used for block execution implement this, because
+   * a delta's `cleared` list needs it before Cancun.
    */
   hasStorage?(address: Address): boolean
-  /**
-   * The code of an account in this view, by its hash. Undefined where the store does not have the code
-   * (missing).
-   */
+  /** Returns the code with this hash, or undefined if it is not available locally (missing). */
   code(codeHash: Hash32): Uint8Array | undefined
   /**
    * Writes the 32-byte hash of block `number` on this view's chain. Only for BLOCKHASH: at most 256 blocks

@@ -1,4 +1,4 @@
-/** What every engine behind the Control port does. */
+/** Contract test of the `Control` interface, which every backend must pass. */
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import type { Change, Control, Put, Read } from './control.ts'
@@ -6,7 +6,11 @@ import type { Change, Control, Put, Read } from './control.ts'
 const READS: readonly Read[] = ['linearizable', 'lease', 'follower', { staleMs: 60_000 }, 'any']
 const LONG_MS = 600_000
 
-/** @param open gives a further client of one empty store */
+/**
+ * Runs the contract as subtests of `t`.
+ *
+ * @param open returns a new client of the same, initially empty store
+ */
 export async function controlContract(t: TestContext, open: () => Control): Promise<void> {
   const [one, other] = [open(), open()]
   t.after(() => [one, other].forEach((client) => client.close()))
@@ -14,7 +18,7 @@ export async function controlContract(t: TestContext, open: () => Control): Prom
 }
 
 const FACTS: Record<string, (one: Control, other: Control) => Promise<void>> = {
-  async 'a client reads its own write with every kind of read, and a read deletes nothing'(one) {
+  async "get returns the client's own write at every consistency level, and deletes nothing"(one) {
     for (const [i, read] of READS.entries()) {
       const put = { key: 'own/ü 🐑', value: `\ufeff"\n\0${i}` }
       const revision = await done(one, put)
@@ -24,7 +28,10 @@ const FACTS: Record<string, (one: Control, other: Control) => Promise<void>> = {
       )
     }
   },
-  async 'another client sees a finished write at once, and an empty value is no deletion'(one, other) {
+  async 'a completed write is visible to other clients at once, and an empty value is not a deletion'(
+    one,
+    other,
+  ) {
     for (const read of ['linearizable', 'lease', 'follower', { staleMs: 0 }] as const) {
       for (const value of ['', null]) {
         await done(one, { key: 'seen', value })
@@ -32,14 +39,14 @@ const FACTS: Record<string, (one: Control, other: Control) => Promise<void>> = {
       }
     }
   },
-  async 'a list has exactly the keys of its prefix, sorted, and a batch has one revision'(one) {
+  async 'list returns exactly the keys with the prefix, sorted, and a batch shares one revision'(one) {
     const revision = await done(one, ...['l/🐑', 'l/b', 'l', 'l0', 'l/'].map((key) => ({ key, value: key })))
     assert.deepEqual(
       (await one.list('l/')).items,
       ['l/', 'l/b', 'l/🐑'].map((key) => ({ key, value: key, revision })),
     )
   },
-  async 'of many writes with one guard exactly one is done'(one, other) {
+  async 'exactly one of many concurrent writes with the same guard succeeds'(one, other) {
     for (let round = 0; round < 2; round++) {
       const guards = [
         { key: 'cas', revision: (await one.get('cas'))?.revision ?? 0 },
@@ -53,7 +60,7 @@ const FACTS: Record<string, (one: Control, other: Control) => Promise<void>> = {
       assert.equal((await one.list(`cas/${round}/`)).items.length, 1)
     }
   },
-  async "a client's writes take effect in the order of their calls"(one) {
+  async 'writes from one client take effect in call order'(one) {
     const revisions = await Promise.all(
       Array.from({ length: 80 }, (_, i) => done(one, { key: 'row', value: `${i}` })),
     )
@@ -62,7 +69,7 @@ const FACTS: Record<string, (one: Control, other: Control) => Promise<void>> = {
       [...new Set(revisions)].sort((a, b) => a - b),
     )
   },
-  async 'a revoked lease takes its keys along, but not one that was written again without it'(one, other) {
+  async "revoke deletes the lease's keys, except one that was rewritten without the lease"(one, other) {
     const { id: lease } = await one.grant(LONG_MS)
     await done(one, { key: 'held/a', value: '', lease }, { key: 'held/b', value: '', lease })
     await done(one, { key: 'held/b', value: 'free' })
@@ -82,7 +89,7 @@ const FACTS: Record<string, (one: Control, other: Control) => Promise<void>> = {
       ['held/b'],
     )
   },
-  async 'a lease that is not renewed runs out, and a watch sees its key go'(one, other) {
+  async 'a lease expires unless renewed, and watch reports the deletion of its key'(one, other) {
     // On a slow machine a short lease may end before the write.
     for (let askedMs = 200; ; askedMs *= 2) {
       const { id: lease, ttlMs } = await one.grant(askedMs)
@@ -92,7 +99,7 @@ const FACTS: Record<string, (one: Control, other: Control) => Promise<void>> = {
         return assert.equal((await watched(other, 'brief', [written.revision, 1]))[0]?.value, null)
     }
   },
-  async 'a watch gives past and coming changes of its prefix, once and in order'(one, other) {
+  async 'watch yields past and future changes under its prefix, once and in order'(one, other) {
     const before = await done(one, { key: 'w/a', value: '0' })
     const past = await done(
       one,
@@ -109,7 +116,7 @@ const FACTS: Record<string, (one: Control, other: Control) => Promise<void>> = {
       { key: 'w/b', value: '2', revision: coming },
     ])
   },
-  async 'a waiting watch ends when its signal is aborted'(one) {
+  async 'watch ends when its signal is aborted while waiting'(one) {
     const stop = new AbortController()
     const next = one
       .watch('quiet', (await one.list('quiet')).revision, stop.signal)
@@ -119,7 +126,7 @@ const FACTS: Record<string, (one: Control, other: Control) => Promise<void>> = {
     stop.abort()
     assert.equal((await next).done, true)
   },
-  async 'the largest write is done, and a bad one is refused'(one) {
+  async 'write accepts the maximum size and rejects invalid input'(one) {
     const put = { key: 'bad', value: '' }
     const many = (length: number): Put[] =>
       Array.from({ length }, (_, i) => ({ key: `most/${i}`, value: '\0'.repeat(1_000) }))

@@ -1,49 +1,58 @@
 /**
- * The control store: a small map of texts on which all processes agree (docs/control.md). Drover's own members
- * or an etcd stand behind it. One contract test runs on both.
+ * Interface of the control store: a small, strongly consistent key-value store shared by all processes
+ * (docs/control.md). It is backed by Drover's own Raft members or by etcd, and one contract test covers both.
  *
- * Each call retries until its deadline, and a write takes effect at most once. Each call may throw the Faults
- * control/invalid, control/busy and control/unavailable. After the last one a write may still take effect.
+ * Every call retries until its deadline, and a write takes effect at most once. Any call may throw the Faults
+ * control/invalid, control/busy and control/unavailable. After control/unavailable, a write may still take
+ * effect.
  */
 export interface Control {
-  /** The default is a linearizable read. */
+  /** Reads one key. The default consistency is linearizable. */
   get(key: string, read?: Read): Promise<Item | undefined>
-  /** All keys with the prefix at one revision, sorted. @throws Fault control/too-many */
+  /** Lists all keys with the prefix at one revision, sorted. @throws Fault control/too-many */
   list(prefix: string, read?: Read): Promise<Listing>
-  /** All puts at one revision if all guards hold, else none. @throws Fault control/full */
+  /**
+   * Applies all puts atomically at one revision if all guards hold, and none otherwise.
+   *
+   * @throws Fault control/full
+   */
   write(puts: readonly Put[], guards?: readonly Guard[]): Promise<Written>
-  /** @throws Fault control/full */
+  /** Creates a lease. @throws Fault control/full */
   grant(ttlMs: number): Promise<Lease>
-  /** False if the lease has ended. */
+  /** Renews a lease. Returns false if it has already ended. */
   renew(lease: string): Promise<boolean>
   /** Ends the lease and deletes its keys. */
   revoke(lease: string): Promise<void>
   /**
-   * Every change above the revision `after`, once and in order, until the signal is aborted. The changes of one
-   * revision come together. A watch waits for a store that is down.
+   * Yields every change after revision `after`, once and in order, until the signal is aborted. Changes of
+   * one revision arrive together. A watch keeps waiting while the store is down.
+   *
    * @throws Fault control/too-old: list again, and watch from that revision
    */
   watch(prefix: string, after: number, signal: AbortSignal): AsyncIterable<readonly Change[]>
   close(): void
 }
 
-/** No read shows a client a state before one that this client has seen or written. */
+/**
+ * Consistency level of a read. At every level, a client never reads a state older than one it has read or
+ * written.
+ */
 export type Read =
-  /** Sees every finished write. The leader asks a quorum. */
+  /** Sees every completed write. The leader confirms its leadership with a quorum. */
   | 'linearizable'
-  /** The same without a message, as long as clocks keep their rates. */
+  /** Linearizable without a round trip, as long as clock drift is bounded. */
   | 'lease'
-  /** Linearizable, and answered by a follower. */
+  /** Linearizable, but served by a follower. */
   | 'follower'
-  /** Sees every write that finished this long before the call. */
+  /** Sees every write that completed at least this long before the call. */
   | { readonly staleMs: number }
-  /** The state of any member, also without a quorum. */
+  /** Reads the state of any member, even without a quorum. */
   | 'any'
 
 export interface Item {
   readonly key: string
   readonly value: string
-  /** Of its last write. Revisions grow, with gaps. */
+  /** Revision of the key's last write. Revisions increase, with gaps. */
   readonly revision: number
 }
 
@@ -60,7 +69,7 @@ export interface Put {
   readonly lease?: string | undefined
 }
 
-/** Holds if the key has this revision. An absent key has the revision 0. */
+/** Precondition of a write: the key must have this revision. An absent key has revision 0. */
 export type Guard = Pick<Item, 'key' | 'revision'>
 
 export type Change = Pick<Put, 'value'> & Guard
@@ -71,12 +80,14 @@ export type Written =
 
 export interface Lease {
   readonly id: string
-  /** May be more than was asked for. The lease lasts so long from the *call* of `grant`, and of each `renew`.
-   *  An etcd whose leader stalls may end it earlier (docs/control.md). */
+  /**
+   * The granted TTL, which may be longer than requested. It counts from the *call* of `grant` or `renew`.
+   * etcd may end the lease earlier if its leader stalls (docs/control.md).
+   */
   readonly ttlMs: number
 }
 
-/** The order of a list, and of the changes within a revision. */
+/** Compares by key. This is the order of a list, and of the changes within one revision. */
 export function byKey(a: { readonly key: string }, b: { readonly key: string }): number {
   return a.key < b.key ? -1 : Number(a.key > b.key)
 }

@@ -1,8 +1,13 @@
-/** The JSON form of etcd's API (version 3) at one member: HTTP in production, a model in the simulation. */
+/**
+ * Interface to etcd's v3 JSON gateway. It is implemented over HTTP in production, and by a model in the
+ * simulator.
+ */
 export interface EtcdGateway {
   /**
-   * Gives the documents of the answer as they arrive, also that of an error. Only a watch has several.
-   * @param request its `path` follows `/v3/`
+   * Posts a request to one etcd member and yields the JSON documents of the response as they arrive,
+   * including error documents. Only a watch yields more than one.
+   *
+   * @param request its `path` is relative to `/v3/`
    * @throws Fault net/unreachable, also when the signal is aborted; net/response-too-large
    */
   post(

@@ -1,41 +1,47 @@
 /**
- * The one document that the page draws. It is sent whole each time, so the browser merges nothing, and a page that was away for an hour is
- * right with the next message. Times are milliseconds since 1970, durations milliseconds, sizes bytes. `null` means "not known".
+ * The status document: the contract between the dashboard's server and its web page.
+ *
+ * Every update carries the complete document, so the browser merges nothing and is current after one message,
+ * however long it was disconnected. Times are Unix milliseconds, durations are milliseconds and sizes are
+ * bytes. `null` means unknown.
  */
 export interface ClusterStatus {
   readonly at: number
   readonly chain: {
     readonly id: number | null
-    /** Median time between two of the newest blocks. */
+    /** Median interval between recent blocks. */
     readonly blockTimeMs: number | null
-    /** The cluster began beside a running node, which alone has all state. */
+    /**
+     * True if the cluster is attached to a running node and some replica does not have the full state yet.
+     */
     readonly hasHoles: boolean
   }
   readonly verdict: Verdict
   readonly served: ServedHead | null
-  /** From top to bottom as blocks travel: client, masters, replicas, gateway. */
+  /** In the order in which blocks propagate: execution client, masters, replicas, gateway. */
   readonly members: readonly Member[]
-  /** Oldest first, in the order in which the client had them: replaced ones stay in their place. */
+  /** In order of arrival at the execution client, oldest first. Reorged blocks keep their position. */
   readonly blocks: readonly BlockJourney[]
   /** Newest first. */
   readonly events: readonly Happening[]
   readonly traffic: Traffic
-  /** Null unless the cluster began beside a running node. */
+  /** Null unless the cluster is attached to a running node. */
   readonly independence: Independence | null
-  /** What a person may try; null if the cluster is no dev cluster. */
+  /** The commands that the page may send. Null outside of a dev cluster. */
   readonly dev: DevOffers | null
 }
 
+/** How far an attached cluster is from serving reads without its execution client. */
 export interface Independence {
-  /** Each replica's progress in copying data from before the feed. */
+  /** Each replica's progress in state sync and block backfill. */
   readonly fills: readonly {
     readonly id: string
     readonly what: string
-    /** 1 when it is whole. */
+    /** Completed fraction, from 0 to 1. */
     readonly share: number
     readonly leftMs: number | null
   }[]
-  /** What only the execution client can answer. */
+  /** Descriptions of the requests that only the execution client can serve. */
   readonly needsClient: readonly string[]
 }
 
@@ -48,7 +54,7 @@ export interface Verdict {
   /** The effect on users. */
   readonly effect: string
   readonly since: number | null
-  /** What a person should do now; null for nothing. */
+  /** The action that an operator should take, or null if none is needed. */
   readonly advice: string | null
 }
 
@@ -56,7 +62,7 @@ export interface ServedHead {
   readonly number: number
   readonly safe: number | null
   readonly finalized: number | null
-  /** Moves to a lower number since the gateway's start. */
+  /** How often the served head has moved to a lower block number since the gateway started. */
   readonly stepsDown: number | null
 }
 
@@ -65,12 +71,12 @@ export type MemberState =
   | 'catching up'
   | 'draining'
   | 'maintaining'
-  | 'gone'
-  | 'standing still'
+  | 'down'
+  | 'stalled'
   | 'starting'
 export type MemberRole = 'client' | 'master' | 'replica' | 'gateway'
 
-/** The facts about a member that its gateway alone can give. They are enough for a verdict. */
+/** The part of a member's status that a gateway alone can report. It is sufficient to compute a verdict. */
 export interface Standing {
   readonly id: string
   readonly role: MemberRole
@@ -78,11 +84,11 @@ export interface Standing {
   readonly since: number | null
   /** Lag in blocks: of a master behind its client, or of a replica behind the feed. */
   readonly behind: number | null
-  /** Time until a lagging member has caught up, at the pace of the last seconds. */
+  /** Estimated time until a lagging member has caught up, at its rate of the last few seconds. */
   readonly levelInMs: number | null
-  /** Of a master: it publishes now. Of a replica: the gateway asks it. */
+  /** For a master: it is the leader. For a replica: the gateway routes requests to it. */
   readonly active: boolean
-  /** Codes of the conditions that it is in (telemetry/condition-table.ts). */
+  /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
 }
 
@@ -92,7 +98,7 @@ export interface Member extends Standing {
   readonly head: number | null
   /** Version of the execution client. */
   readonly version: string | null
-  /** Times of the last minutes in which it was not at the head, the newest last; `to` is null while it lasts. */
+  /** Recent periods in which the member was not at the head, newest last. `to` is null for an ongoing one. */
   readonly away: readonly Absence[]
   readonly cost: Cost | null
 }
@@ -104,25 +110,26 @@ export interface Absence {
 }
 
 export interface Cost {
-  /** Share of one processor core: 1 is all of it. */
+  /** CPU usage, where 1 is one full core. */
   readonly cores: number | null
   readonly memoryBytes: number
   readonly diskBytes: number | null
 }
 
+/** When a block reached each stage, from the execution client to the served head. */
 export interface BlockJourney {
   readonly number: number
   readonly hash: string
   readonly transactions: number | null
-  /** When the client got the block. */
+  /** When the execution client received the block. */
   readonly bornAt: number
-  /** Its frame was whole on the feed, and who wrote it. */
+  /** When its frame was complete on the feed, which master published it, and its size. */
   readonly published: { readonly at: number; readonly by: string; readonly bytes: number } | null
-  /** Replica → when its store had it. */
+  /** When each replica applied the block, by replica id. */
   readonly applied: Readonly<Record<string, number>>
-  /** The served head reached it. */
+  /** When the served head reached the block. */
   readonly servedAt: number | null
-  /** A reorganisation put another block in its place. */
+  /** True if a reorg has replaced the block. */
   readonly replaced: boolean
 }
 
@@ -135,12 +142,12 @@ export interface Happening {
 export interface Traffic {
   /** Requests in each of the last 60 seconds, the newest last. */
   readonly perSecond: readonly number[]
-  /** Over the last minute, the busiest first. */
+  /** Load per method over the last minute, busiest first. */
   readonly methods: readonly MethodLoad[]
-  /** Time to answer at the gateway, over the last minute. */
+  /** Latency at the gateway over the last minute. */
   readonly p50Ms: number | null
   readonly p99Ms: number | null
-  /** Requests of the last minute that were refused or got no answer. */
+  /** Requests in the last minute that were rejected or received no response. */
   readonly failed: number | null
 }
 
@@ -152,10 +159,10 @@ export interface MethodLoad {
 }
 
 export interface DevOffers {
-  /** Members that may be killed. They are started again. */
+  /** Ids of the members that may be killed. They restart automatically. */
   readonly kill: readonly string[]
-  /** How many blocks may be replaced at once; 0 beside a running client. */
+  /** Depth of the reorg that may be triggered; 0 if the cluster is attached to a running node. */
   readonly replaceBlocks: number
-  /** A request to paste into a terminal. */
+  /** An example request to paste into a terminal. */
   readonly request: string
 }

@@ -1,4 +1,6 @@
-/** The page of a cluster: every open page gets the whole document at each change. */
+/**
+ * The dashboard server: follows a cluster and pushes the status document to every open page on each change.
+ */
 import type { HttpHandler } from '#io/net/http.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ClusterStatus } from './contract.ts'
@@ -15,7 +17,11 @@ export interface DashboardParts extends ClusterParts {
   readonly token: string | undefined
 }
 
-/** Follows the cluster in `scope`. @returns the handler of its pages */
+/**
+ * Starts following the cluster until `scope` closes.
+ *
+ * @returns the HTTP handler for the dashboard's files and endpoints
+ */
 export function startDashboard(settings: ClusterSettings, parts: DashboardParts, scope: Scope): HttpHandler {
   const { files, dev, token } = parts
   const stream = createDocumentStream((): ClusterStatus => document(), parts.clock)

@@ -7,7 +7,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { type ClusterParts, followCluster } from './follow.ts'
 import type { GatewayPage } from './gateway-page.ts'
 
-/** A dashboard beside a gateway without members, whose head moves twice a second. */
+/** Follows a gateway that has no members and whose head advances twice a second. */
 function follow(t: TestContext, way: 'pushes' | 'has no WebSockets') {
   const clock = createVirtualClock()
   const world = { isWatched: false, number: 0, asked: [] as string[], changed() {} }
@@ -52,7 +52,7 @@ function follow(t: TestContext, way: 'pushes' | 'has no WebSockets') {
   return { world, clock, document, grow }
 }
 
-test('with no page open, the head is pushed and no member is asked', async (t) => {
+test('followCluster receives pushed heads and polls no member while no page is open', async (t) => {
   const { world, document, grow } = follow(t, 'pushes')
   await grow(120)
   assert.equal(document().served?.number, 120)
@@ -64,18 +64,18 @@ test('with no page open, the head is pushed and no member is asked', async (t) =
   assert.deepEqual(world.asked, ['http://r1/metrics', 'http://g/metrics'])
 })
 
-test('a gateway that cannot push is polled', async (t) => {
+test('followCluster polls a gateway that has no WebSocket support', async (t) => {
   const { document, grow } = follow(t, 'has no WebSockets')
   await grow(20)
   assert.equal(document().served?.number, 20)
 })
 
-test('an open page hears of a silent gateway without waiting for the next second', async (t) => {
+test('followCluster reports an unresponsive gateway to an open page before the next one-second tick', async (t) => {
   const { world, clock, document, grow } = follow(t, 'pushes')
   world.isWatched = true
   await grow(4)
   let shown = ''
   world.changed = () => void (shown = document().verdict.title)
   await clock.advance(1_500)
-  assert.equal(shown, 'The gateway is gone')
+  assert.equal(shown, 'Gateway is down')
 })

@@ -1,8 +1,10 @@
 /**
- * Follows a cluster. Sources (`source/`) listen to gateway, members, feed and client, and the picture
- * (`picture/`) joins their reports into one document. The page and the terminal both show it. Nothing depends
- * on it, and it survives every member. While no page is open, no member is asked: only pushed heads and
- * states are kept.
+ * Follows a cluster for the web page and the terminal view.
+ *
+ * The sources in `source/` watch the gateway, the members, the feed and the execution client. The view model
+ * in `model/` merges their reports into one status document. No member depends on the dashboard, and the
+ * dashboard keeps running when any member fails. While no page is open it polls no member, and only records
+ * the heads and states that are pushed to it.
  */
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -20,7 +22,7 @@ import { followMembers } from './source/links.ts'
 import { followMeters, type MeterSource } from './source/meters.ts'
 
 const SECOND_MS = 1_000
-/** A silent member brings no news, so time alone can change the verdict. */
+/** An unresponsive member triggers no update, so the verdict is also recomputed on a timer. */
 const LOOKS_A_SECOND = 4
 
 export interface ClusterSettings {
@@ -44,15 +46,19 @@ export interface ClusterParts {
   readonly readClient: MeterSource['readClient']
 }
 
-/** The readers of the document. */
+/** The consumers of the status document. */
 export interface Audience {
-  /** Something in the document is new. */
+  /** Signals that the document has changed. */
   changed(): void
   isWatched(): boolean
   readonly offers: () => DevOffers | null
 }
 
-/** Follows the cluster in `scope`. @returns the document, as it is when it is asked for */
+/**
+ * Starts the sources that follow the cluster. They run until `scope` closes.
+ *
+ * @returns a function that builds the current status document
+ */
 export function followCluster(
   settings: ClusterSettings,
   parts: ClusterParts,
@@ -61,7 +67,7 @@ export function followCluster(
 ): () => ClusterStatus {
   const { clock, log, http, client, openLog } = parts
   const bornMs = clock.wallMs() - clock.nowMs()
-  // Monotonic, whatever happens to the wall clock.
+  // Unix time that stays monotonic even if the wall clock is adjusted.
   const time = (): number => Math.round((bornMs + clock.nowMs()) * 10) / 10
   const picture = createPicture(audience.offers, time())
   const follow = followMembers(
@@ -78,7 +84,7 @@ export function followCluster(
     if (client !== undefined) picture.clientIs(client.connected())
     return picture.document(time())
   }
-  /** Notes states and events, and tells the audience of a new verdict. */
+  /** Records state changes and events, and notifies the subscribers if the verdict has changed. */
   function look(): void {
     const { title } = document().verdict
     if (title !== verdictTitle) audience.changed()
@@ -103,7 +109,7 @@ export function followCluster(
     ),
   )
   const addresses = new Map([...settings.metrics, ['gateway', settings.gatewayUrl]])
-  scope.spawn('read the meters', (signal) =>
+  scope.spawn('scrape metrics', (signal) =>
     followMeters(
       {
         ...{ addresses, readClient: parts.readClient, http, clock, isWatched: audience.isWatched },
@@ -120,7 +126,7 @@ export function followCluster(
       followFeed({ openLog, clock, log, told, lost: picture.feedLost }, signal),
     )
   }
-  scope.spawn('keep the time', async (signal) => {
+  scope.spawn('refresh the verdict', async (signal) => {
     for (let turn = 1; ; turn++) {
       await clock.sleep(SECOND_MS / LOOKS_A_SECOND, signal)
       const isWholeSecond = turn % LOOKS_A_SECOND === 0

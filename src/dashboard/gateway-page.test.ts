@@ -29,36 +29,36 @@ const page = (more: Partial<GatewayPage> = {}): GatewayPage => ({
 })
 const title = (told: GatewayPage): string => documentOf(told, AT_MS).verdict.title
 
-test('what a gateway tells is enough for a verdict', () => {
-  assert.equal(title(page()), 'All is well')
+test('statusFromGateway computes a verdict from the gateway report alone', () => {
+  assert.equal(title(page()), 'Healthy')
   assert.equal(title(page({ head: null })), 'Waiting for the first block')
   const away = replica('r2', { phase: 'away', routable: false, phaseSeconds: 30 })
-  assert.equal(title(page({ replicas: [replica('r1'), away] })), 'r2 is gone')
-  assert.equal(title(page({ masters: [master('m1', { client: 'unlinked' })] })), 'The master is gone')
-  assert.equal(title(page({ masters: [master('m1', { client: 'away' })] })), 'The execution client is gone')
+  assert.equal(title(page({ replicas: [replica('r1'), away] })), 'Replica r2 is down')
+  assert.equal(title(page({ masters: [master('m1', { client: 'unlinked' })] })), 'Master is down')
+  assert.equal(title(page({ masters: [master('m1', { client: 'away' })] })), 'Execution client is down')
   const refusing = master('m1', { conditions: ['master/block-refused'] })
-  assert.equal(title(page({ masters: [refusing] })), 'The master takes no new block')
+  assert.equal(title(page({ masters: [refusing] })), 'Master stalled')
   assert.match(title(page({ masters: [refusing, master('m2')] })), /^m1: a block .* is refused$/)
   const stalled = replica('r1', { conditions: ['chain/stalled'] })
-  assert.equal(title(page({ replicas: [stalled] })), 'The chain stands still')
+  assert.equal(title(page({ replicas: [stalled] })), 'Chain stalled')
 })
 
-test('one client that is there is enough', () => {
+test('the verdict stays healthy while one execution client is connected', () => {
   const masters = [master('m1', { client: 'silent' }), master('m2')]
-  assert.equal(title(page({ masters })), 'All is well')
+  assert.equal(title(page({ masters })), 'Healthy')
 })
 
-test('a replica is late by the pace of its chain: 20 blocks are much at one a second, and little at 20', () => {
+test('replica lag is relative to block time: 20 blocks count at 1 block/s, but not at 20 blocks/s', () => {
   const replicas = [replica('r1'), replica('r2', { lag: 20 })]
   const heads = (blockMs: number) => [
     { number: 7, hash: '0x7', ageMs: 10 },
     { number: 5, hash: '0x5', ageMs: 10 + 2 * blockMs },
   ]
-  assert.equal(title(page({ replicas, heads: heads(1_000) })), 'r2 catches up')
-  assert.equal(title(page({ replicas, heads: heads(50) })), 'All is well')
+  assert.equal(title(page({ replicas, heads: heads(1_000) })), 'Replica r2 is catching up')
+  assert.equal(title(page({ replicas, heads: heads(50) })), 'Healthy')
 })
 
-test('a state began when the gateway saw it begin', () => {
+test('a member state starts at the time that the gateway reports', () => {
   const [, , , r2] = documentOf(
     page({ replicas: [replica('r1'), replica('r2', { phaseSeconds: 3 })] }),
     AT_MS,

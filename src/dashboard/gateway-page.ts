@@ -1,4 +1,7 @@
-/** What the dashboard reads of a gateway's `/status`. `drover status` hands its answer to the same functions, so the types must fit. */
+/**
+ * The fields of a gateway's `/status` response that the dashboard reads. `drover status` passes the full
+ * response to the same functions, so the two types must stay compatible.
+ */
 import type { Fill } from '#link/codec/link.ts'
 import type { DisputeReport } from '#link/codec/master-status.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
@@ -44,23 +47,25 @@ interface MasterLine {
   readonly conditions?: readonly string[]
 }
 
-/** Some state is only at the execution client. */
+/** Returns true if some replica still depends on the execution client for part of the state. */
 export function hasHoles({ replicas }: Pick<GatewayPage, 'replicas'>): boolean {
   return replicas.some(lacksState)
 }
 
+/** Returns true if the replica started with partial state and has not finished state sync. */
 export function lacksState({ hasHoles: began, fills = [] }: ReplicaLine): boolean {
   return began === true && !fills.some(({ what, permille }) => what === 'state' && permille === 1_000)
 }
 
+/** Returns true if some replica reports that the chain is stalled. */
 export function isStalled({ replicas }: Pick<GatewayPage, 'replicas'>): boolean {
   return replicas.some(({ conditions }) => conditions.includes('chain/stalled'))
 }
 
-/** Mean time between the newest served heads. */
+/** Returns the mean interval between the latest served heads in milliseconds, or null if it is unknown. */
 export function paceOf({ heads }: Pick<GatewayPage, 'heads'>): number | null {
   const [newest, oldest] = [heads[0], heads.at(-1)]
   if (newest === undefined || oldest === undefined || newest.number <= oldest.number) return null
-  // A gateway that has just begun may have served many heads at once.
+  // A gateway that has just started may have advanced through many heads at once.
   return Math.round((oldest.ageMs - newest.ageMs) / (newest.number - oldest.number)) || null
 }

@@ -9,7 +9,9 @@ const member = (id: string, role: MemberRole, more: Partial<Standing> = {}): Sta
   return { id, role, state, since: 1_000, behind: 0, levelInMs: null, active, conditions: [], ...more }
 }
 
-/** Two masters and three replicas at block 5,166. @param changed by id */
+/**
+ * Builds a cluster of two masters and three replicas at block 5,166. @param changed overrides, by member id
+ */
 const cluster = (
   changed: Readonly<Record<string, Partial<Standing>>> = {},
   more: Partial<Judged> = {},
@@ -23,161 +25,161 @@ const cluster = (
   ...{ served: { number: 5_166 }, traffic: { failed: 0 }, dev: null, chain: { hasHoles: false }, ...more },
 })
 
-const gone = (since = 2_000): Partial<Standing> => ({ state: 'gone', since })
+const gone = (since = 2_000): Partial<Standing> => ({ state: 'down', since })
 const late = (more: Partial<Standing> = {}): Partial<Standing> => ({
   ...{ state: 'catching up', since: 2_000, behind: 1_200, active: false, ...more },
 })
 
 const has = (...conditions: readonly string[]): Partial<Standing> => ({ conditions })
-/** Beside a running node. */
+/** A cluster that is attached to a running node. */
 const LIVING = { chain: { hasHoles: true } }
 
 const said = ({ level, title, effect, advice }: Verdict): string =>
   [`${level}: ${title}.`, effect, ...(advice === null ? [] : [`→ ${advice}`])].join(' ')
 
-/** Each situation, and the full text that an operator reads about it. */
+/** Each situation with the full text of its verdict. */
 const SENTENCES: readonly (readonly [string, Judged, string])[] = [
-  ['a healthy cluster', cluster(), 'good: All is well. All 3 replicas have the newest block and answer.'],
+  ['a healthy cluster', cluster(), 'good: Healthy. All 3 replicas are serving the latest block.'],
   [
     'a healthy cluster of one replica',
     { ...cluster(), members: [member('r1', 'replica')] },
-    'good: All is well. r1 has the newest block and answers.',
+    'good: Healthy. r1 is serving the latest block.',
   ],
   [
     'a healthy cluster of two replicas',
     { ...cluster(), members: [member('r1', 'replica'), member('r2', 'replica')] },
-    'good: All is well. Both replicas have the newest block and answer.',
+    'good: Healthy. Both replicas are serving the latest block.',
   ],
   [
-    'a replica that the gateway does not ask',
+    'a replica that the gateway does not route to',
     cluster({ r2: { active: false } }),
-    'good: All is well. 2 of 3 replicas answer. The gateway does not ask r2 now.',
+    'good: Healthy. 2 of 3 replicas are serving. The gateway is not routing to r2.',
   ],
   [
-    'a gateway that is gone',
+    'a gateway that is down',
     cluster({ gateway: gone() }),
-    'bad: The gateway is gone. Users get no answer from it. The replicas still answer at their own addresses. → Start it again. It needs no data for that.',
+    'bad: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → Restart it. It needs no stored data.',
   ],
   [
-    'a gateway of a dev cluster that is gone',
+    'a gateway that is down in a dev cluster',
     cluster({ gateway: gone() }, { dev: {} }),
-    'bad: The gateway is gone. Users get no answer from it. The replicas still answer at their own addresses. → Nothing: it is started again. It needs no data for that.',
+    'bad: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → No action needed: it restarts automatically. It needs no stored data.',
   ],
   [
     'a cluster before its first block',
     cluster({}, { served: null }),
-    'watch: Waiting for the first block. Requests are answered as soon as one replica has it.',
+    'watch: Waiting for the first block. Requests are served as soon as one replica has it.',
   ],
   [
     'a cluster without replicas',
     cluster({ r1: gone(), r2: gone(), r3: late() }),
-    'bad: No replica can answer. Users wait, then get an error. → Look at the first replica’s log: what stops one often stops all.',
+    'bad: No replica is available. Requests wait, then fail. → Check the first replica’s log: one cause often stops all replicas.',
   ],
   [
-    'a client that is gone',
+    'an execution client that is down',
     cluster({ client: gone() }),
-    'bad: The execution client is gone. Users can read up to block 5,166. No new block comes. Transactions are refused. → Start the client again. The masters go on by themselves.',
+    'bad: Execution client is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected. → Restart the execution client. The masters resume automatically.',
   ],
   [
     'a chain without new blocks',
-    cluster({ client: { state: 'standing still' } }),
-    'bad: The chain stands still. Users can read up to block 5,166. Drover works: the client has no newer block. → Look at the execution client and at the consensus client beside it.',
+    cluster({ client: { state: 'stalled' } }),
+    'bad: Chain stalled. Reads are served at block 5,166. Drover is working, but the execution client has no newer block. → Check the execution client and its consensus client.',
   ],
   [
-    'a client that is gone and had state that no replica has',
+    'an execution client that is down while replicas have partial state',
     cluster({ client: gone() }, LIVING),
-    'bad: The execution client is gone. Users can read up to block 5,166. No new block comes. Transactions are refused, and so are reads that only the client can answer. → Start the client again. The masters go on by themselves.',
+    'bad: Execution client is down. Reads are served at block 5,166. No new blocks arrive. Transactions are rejected, and so are reads that need the execution client. → Restart the execution client. The masters resume automatically.',
   ],
   [
-    'a living cluster without masters',
+    'an attached cluster without masters',
     cluster({ m1: gone(), m2: gone() }, LIVING),
-    'bad: All masters are gone. Users can read up to block 5,166, which grows old. Transactions are refused, and so are reads that only the client can answer. → Start one master: it goes on where the feed ends.',
+    'bad: All masters are down. Reads are served at block 5,166, which is falling behind. Transactions are rejected, and so are reads that need the execution client. → Start a master. It resumes from the end of the feed.',
   ],
   [
-    'a living cluster whose masters are far behind',
+    'an attached cluster whose masters are far behind',
     cluster({ m1: late({ active: true }) }, LIVING),
-    'watch: The masters catch up. Users see block 5,166, and the client is 1,200 blocks ahead. Reads of state that no replica has fail. → Wait. If the distance grows, the machine of the masters is too slow.',
+    'watch: Masters are catching up. Reads are served at block 5,166, and the execution client is 1,200 blocks ahead. Reads fail if no replica has the state. → Wait. If the lag grows, the masters’ machine is too slow.',
   ],
   [
-    'a feed that no master reaches',
+    'a feed that no master can reach',
     cluster({ m1: has('feed/away'), m2: gone() }),
-    'bad: The feed stands still. Users can read up to block 5,166, which grows old. A running master still takes transactions. → Look at the feed host or the brokers: they may be gone, or their disk is full.',
+    'bad: Feed stalled. Reads are served at block 5,166, which is falling behind. A running master still accepts transactions. → Check the feed host or the brokers: they may be down or out of disk space.',
   ],
   [
     'a full disk',
     cluster({ r2: has('store/disk-low', 'feed/short') }),
-    'watch: r2: the disk is full. No block is written until there is room. No request failed in the last minute. → Make room: it goes on by itself.',
+    'watch: r2: the disk is full. Block writes are paused. No request failed in the last minute. → Free disk space; writing resumes automatically.',
   ],
   [
-    'full disks of all replicas',
+    'full disks on all replicas',
     cluster({ r1: has('store/disk-low'), r2: has('store/disk-low'), r3: gone() }),
-    'bad: r1 and r2: the disk is full. No block is written until there is room. Users can read up to block 5,166, which may grow old. → Make room: it goes on by itself.',
+    'bad: r1 and r2: the disk is full. Block writes are paused. Reads are served at block 5,166, which may fall behind. → Free disk space; writing resumes automatically.',
   ],
   [
-    'one of two clients that is gone',
+    'one of two execution clients being down',
     cluster({ m2: has('master/client-away') }),
-    'watch: m2: the execution client does not answer. No request failed in the last minute. → Look at the execution client, and at --client.',
+    'watch: m2: the execution client is unreachable. No request failed in the last minute. → Check the execution client and the --client address.',
   ],
   [
-    'a head that is held',
+    'a stalled served head',
     cluster({ gateway: has('gateway/head-held') }),
-    'bad: gateway: the served head stands still though a later one is there. Users can read up to block 5,166, which may grow old. → Compare the releases and options of the replicas: the log of the gateway has the reason.',
+    'bad: gateway: the served head is stalled although a newer head exists. Reads are served at block 5,166, which may fall behind. → Compare the releases and options of the replicas; see the gateway log for the reason.',
   ],
   [
-    'a condition that another sentence tells, and one of a later release',
+    'a condition that another problem covers, and an unknown condition',
     cluster({ r2: has('replica/behind', 'later/release') }),
-    'good: All is well. All 3 replicas have the newest block and answer.',
+    'good: Healthy. All 3 replicas are serving the latest block.',
   ],
   [
     'a cluster without masters',
     cluster({ m1: gone(), m2: gone() }),
-    'bad: All masters are gone. Users can read up to block 5,166, which grows old. Transactions are refused. → Start one master: it goes on where the feed ends.',
+    'bad: All masters are down. Reads are served at block 5,166, which is falling behind. Transactions are rejected. → Start a master. It resumes from the end of the feed.',
   ],
   [
-    'masters that refuse a block',
-    cluster({ m1: { state: 'standing still' }, m2: gone() }),
-    'bad: The masters take no new block. Users can read up to block 5,166, which grows old. Transactions still reach the client. → A block may not equal its header, or the feed is slow: the masters’ logs name it.',
+    'masters that reject a block',
+    cluster({ m1: { state: 'stalled' }, m2: gone() }),
+    'bad: Masters stalled. Reads are served at block 5,166, which is falling behind. Transactions still reach the execution client. → A block may not match its header, or the feed is slow. Check the masters’ logs.',
   ],
   [
-    'masters that catch up',
+    'masters that are catching up',
     cluster({ m1: late({ active: true, levelInMs: 240_000 }) }),
-    'watch: The masters catch up: about 4 min left. Users see block 5,166, and the client is 1,200 blocks ahead. → Wait. If the distance grows, the machine of the masters is too slow.',
+    'watch: Masters are catching up: about 4 min left. Reads are served at block 5,166, and the execution client is 1,200 blocks ahead. → Wait. If the lag grows, the masters’ machine is too slow.',
   ],
   [
-    'a replica that is gone',
+    'a replica that is down',
     cluster({ r2: gone() }),
-    'watch: r2 is gone. No request failed in the last minute. 2 of 3 replicas answer. → Start it again: it goes on at the block it had.',
+    'watch: Replica r2 is down. No request failed in the last minute. 2 of 3 replicas are serving. → Restart it: it resumes from its last block.',
   ],
   [
-    'replicas of a dev cluster that are gone',
+    'replicas that are down in a dev cluster',
     cluster({ r2: gone(), r3: gone() }, { dev: {}, traffic: { failed: 1 } }),
-    'watch: r2 and r3 are gone. 1 request failed in the last minute. 1 of 3 replicas answers. → Nothing: they are started again, and go on at the blocks they had.',
+    'watch: Replicas r2 and r3 are down. 1 request failed in the last minute. 1 of 3 replicas is serving. → No action needed: each replica restarts automatically and resumes from its last block.',
   ],
   [
-    'a replica that catches up at a known pace',
+    'a replica that is catching up at a known rate',
     cluster({ r2: late({ levelInMs: 4_100 }) }, { traffic: { failed: 1_200 } }),
-    'watch: r2 catches up: about 4 s left. 1,200 requests failed in the last minute. 2 of 3 replicas answer.',
+    'watch: Replica r2 is catching up: about 4 s left. 1,200 requests failed in the last minute. 2 of 3 replicas are serving.',
   ],
   [
-    'replicas that catch up, one of them at no known pace',
+    'replicas that are catching up, one at an unknown rate',
     cluster({ r1: late({ levelInMs: 4_100 }), r2: late() }, { traffic: { failed: null } }),
-    'watch: r1 and r2 catch up. 1 of 3 replicas answers. → Wait. If the distance grows, the disk or the processor is too slow.',
+    'watch: Replicas r1 and r2 are catching up. 1 of 3 replicas is serving. → Wait. If the lag grows, the disk or the CPU is too slow.',
   ],
   [
-    'one master of two that is gone',
+    'one of two masters being down',
     cluster({ m2: gone() }),
-    'watch: m2 is gone. No request failed in the last minute. Another master takes new blocks. → Start it again before the other one fails.',
+    'watch: Master m2 is down. No request failed in the last minute. Another master is publishing new blocks. → Restart it before the other one fails.',
   ],
 ]
 
 for (const [what, facts, text] of SENTENCES)
-  test(`the verdict on ${what}`, () => assert.equal(said(judge(facts)), text))
+  test(`computeVerdict describes ${what}`, () => assert.equal(said(judge(facts)), text))
 
-test('of two troubles the graver one is told', () => {
+test('computeVerdict reports the more severe of two problems', () => {
   const { title, since } = judge(cluster({ r2: gone(), client: gone(7_000) }))
-  assert.deepEqual([title, since], ['The execution client is gone', 7_000])
+  assert.deepEqual([title, since], ['Execution client is down', 7_000])
 })
 
-test('all is well since the last member came back', () => {
+test('a healthy verdict starts when the last member recovered', () => {
   assert.equal(judge(cluster({ r2: { since: 9_000 }, m2: { since: null } })).since, 9_000)
 })

@@ -1,6 +1,8 @@
 /**
- * The verdict: the most serious problem, its effect on users, and what to do. It is a pure function of the
- * members' reports, so the page and `drover status` use the same words (troubles.ts).
+ * Computes the cluster's verdict: the most severe problem, its effect on users, and the action to take.
+ *
+ * The verdict is a pure function of the members' reports, so the dashboard and `drover status` show the same
+ * text (problems.ts).
  */
 import { type Condition, conditionOf } from '#telemetry/condition-table.ts'
 import type { DisputeReport } from '#link/codec/master-status.ts'
@@ -17,7 +19,7 @@ export interface Judged {
   readonly dispute?: DisputeReport | undefined
 }
 
-/** The members that have this trouble; undefined if there is none. */
+/** Detects one problem. Returns the affected members, or undefined if the problem is absent. */
 type Rule = (facts: Facts) => readonly (Standing | undefined)[] | undefined
 
 interface Facts extends Judged {
@@ -28,6 +30,7 @@ interface Facts extends Judged {
   readonly answering: readonly Standing[]
 }
 
+/** Returns the verdict for the most severe problem that applies, or a healthy verdict if none does. */
 export function judge(judged: Judged): Verdict {
   const of = (role: MemberRole): Standing[] => judged.members.filter((member) => member.role === role)
   const replicas = of('replica')
@@ -49,14 +52,14 @@ export function judge(judged: Judged): Verdict {
 }
 
 const RULES = {
-  gatewayGone: ({ gateway }) => (gateway?.state === 'gone' ? [gateway] : undefined),
+  gatewayGone: ({ gateway }) => (gateway?.state === 'down' ? [gateway] : undefined),
   noBlockYet: ({ served, gateway, replicas }) =>
     served === null && !replicas.every(isGone) ? [gateway] : undefined,
   noReplica: ({ answering, replicas }) => (answering.length === 0 ? replicas : undefined),
   mastersDiffer: ({ members }) =>
     present(members.filter(({ conditions }) => conditions.includes('feed/disputed'))),
-  clientGone: ({ client }) => (client?.state === 'gone' ? [client] : undefined),
-  chainStill: ({ client }) => (client?.state === 'standing still' ? [client] : undefined),
+  clientDown: ({ client }) => (client?.state === 'down' ? [client] : undefined),
+  chainStill: ({ client }) => (client?.state === 'stalled' ? [client] : undefined),
   feedStill: ({ masters, replicas }) =>
     [masters, replicas].map(present).find((role) => role?.every(hearsNoFeed)),
   noMaster: ({ masters }) => (masters.every(isGone) ? some(masters) : undefined),
@@ -65,8 +68,8 @@ const RULES = {
       .map(present)
       .find((role) => role?.every((member) => worstOf(member)?.level === 'error')),
   mastersRefuse: ({ masters }) =>
-    masters.some(({ state }) => state === 'standing still') &&
-    masters.every(({ state }) => state === 'gone' || state === 'standing still')
+    masters.some(({ state }) => state === 'stalled') &&
+    masters.every(({ state }) => state === 'down' || state === 'stalled')
       ? masters
       : undefined,
   mastersCatchUp: ({ masters }) =>
@@ -83,10 +86,10 @@ const RULES = {
 } as const satisfies Readonly<Record<Trouble, Rule>>
 
 function isGone({ state }: Standing): boolean {
-  return state === 'gone'
+  return state === 'down'
 }
 
-/** Undefined if all are gone. */
+/** Returns the members that are not down, or undefined if there are none. */
 function present(members: readonly Standing[]): readonly Standing[] | undefined {
   return some(members.filter((member) => !isGone(member)))
 }
@@ -95,13 +98,13 @@ function hearsNoFeed({ conditions }: Standing): boolean {
   return conditions.includes('feed/away') || conditions.includes('feed/silent')
 }
 
-/** For these troubles, the members' states do not show when the trouble began. */
+/** Problems that are detected from conditions, so member states do not show when they started. */
 const BY_CONDITION: readonly Trouble[] = ['mastersDiffer', 'feedStill', 'allImpaired', 'impaired']
 
-/** Conditions that another trouble describes better. */
+/** Conditions that a dedicated problem describes better. */
 const TOLD = ['replica/catching-up', 'replica/behind', 'chain/stalled']
 
-/** The gravest condition that a person should know of. */
+/** Returns the member's most severe condition that an operator should see. */
 function worstOf({ conditions }: Standing): Condition | undefined {
   const known = conditions.flatMap((code) => (TOLD.includes(code) ? [] : (conditionOf(code) ?? [])))
   return known.find(({ level }) => level === 'error') ?? known.find(({ level }) => level === 'warn')
@@ -126,7 +129,7 @@ function verdictOn(trouble: Trouble, about: readonly Standing[], facts: Facts): 
     condition: { says, more, remedy: condition?.remedy ?? '' },
     dispute: facts.dispute,
     unharmed: unharmed(facts),
-    answering: `${answering.length} of ${replicas.length} replicas ${answering.length === 1 ? 'answers' : 'answer'}.`,
+    answering: `${answering.length} of ${replicas.length} replicas ${answering.length === 1 ? 'is' : 'are'} serving.`,
   })
   return { ...words, since: BY_CONDITION.includes(trouble) ? null : latest(about) }
 }
@@ -136,19 +139,19 @@ function allIsWell({ members, replicas, answering }: Facts): Verdict {
   const [only] = replicas
   return {
     level: 'good',
-    title: 'All is well',
+    title: 'Healthy',
     effect:
       resting.length > 0
-        ? `${answering.length} of ${replicas.length} replicas answer. The gateway does not ask ${names(resting)} now.`
+        ? `${answering.length} of ${replicas.length} replicas are serving. The gateway is not routing to ${names(resting)}.`
         : replicas.length === 1
-          ? `${only?.id} has the newest block and answers.`
-          : `${replicas.length === 2 ? 'Both' : `All ${replicas.length}`} replicas have the newest block and answer.`,
+          ? `${only?.id} is serving the latest block.`
+          : `${replicas.length === 2 ? 'Both' : `All ${replicas.length}`} replicas are serving the latest block.`,
     since: latest(members),
     advice: null,
   }
 }
 
-/** Only the gateway's counters can say it. */
+/** Describes recent request failures, which only the gateway counts. Returns an empty string if unknown. */
 function unharmed({ traffic: { failed } }: Facts): string {
   if (failed === null) return ''
   if (failed === 0) return 'No request failed in the last minute.'

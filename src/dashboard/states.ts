@@ -1,7 +1,12 @@
-/** The state of each member in the words of the page, from what links and the gateway's `/status` tell. */
+/**
+ * Maps the phases that links and the gateway's `/status` report to the member states that the dashboard
+ * shows.
+ */
 import type { MemberState } from './contract.ts'
 
-/** As masters judge their clients: more than 3 blocks behind, and more than 2 s of blocks. */
+/**
+ * The threshold that masters apply to their execution clients: a lag of more than 3 blocks and more than 2 s.
+ */
 const BLOCKS_TOLERATED = 3
 const TIME_TOLERATED_MS = 2_000
 const BLOCK_TIME_MS_DEFAULT = 1_000
@@ -19,24 +24,25 @@ export function replicaState(
   behind: number | null,
   blockTimeMs: number | null,
 ): MemberState {
-  if (phase === 'away') return 'gone'
+  if (phase === 'away') return 'down'
   if (phase === 'draining') return 'draining'
   return phase === 'catchingUp' || isFarBehind(behind, blockTimeMs) ? 'catching up' : 'at head'
 }
 
-/** A master is there as long as it is linked, whatever its client does. */
+/** Returns a master's state. A master is up as long as it is linked, even if its execution client is not. */
 export function masterState(client: ClientPhase): MemberState {
-  if (client === 'unlinked') return 'gone'
+  if (client === 'unlinked') return 'down'
   return client === 'maintained' ? 'maintaining' : 'at head'
 }
 
 /**
- * The cluster's view of its execution clients. One that is there is enough.
- * @param isStalled some replica hears masters, and none has a new block
+ * Returns the combined state of the cluster's execution clients. One connected client is sufficient.
+ *
+ * @param isStalled true if some replica receives heartbeats, but no master has a new block
  */
 export function clientState(clients: readonly ClientPhase[], isStalled: boolean): MemberState {
   const known = clients.filter((phase) => phase !== 'unlinked')
   const isGone = known.length > 0 && known.every((phase) => phase === 'away' || phase === 'silent')
-  if (isGone) return 'gone'
-  return isStalled ? 'standing still' : 'at head'
+  if (isGone) return 'down'
+  return isStalled ? 'stalled' : 'at head'
 }

@@ -1,32 +1,38 @@
 /**
- * The words for everything that can be wrong with a cluster, gravest first. The page, `drover status` and the alerts of Prometheus read
- * this table, so that an operator meets one sentence everywhere. Figures come as text: in an alert they are Prometheus' own templates.
+ * The table of cluster problems and their texts, most severe first.
+ *
+ * The dashboard, `drover status` and the Prometheus alerts all read this table, so an operator sees the same
+ * wording everywhere. Values are passed as strings, because an alert passes Prometheus templates in their
+ * place.
  */
 import type { DisputeReport } from '#link/codec/master-status.ts'
 import type { Verdict } from './contract.ts'
 
 export interface Figures {
-  /** The members that it is about: `r1 and r2`. */
+  /** The affected members: `r1 and r2`. */
   readonly who: string
   readonly isOne: boolean
-  /** What users see: `block 5,166`. */
+  /** The served head: `block 5,166`. */
   readonly head: string
-  /** How far the client is ahead: `1,200 blocks`. */
+  /** How far the execution client is ahead: `1,200 blocks`. */
   readonly ahead: string
-  /** Time until they have caught up: `4 s`; null if unknown. */
+  /** Estimated time to catch up: `4 s`; null if unknown. */
   readonly left: string | null
-  /** What fails while no client can be asked. */
+  /** Describes which requests fail while no execution client is reachable. */
   readonly refused: string
   /**
-   * What fails once the client is far ahead. Empty except beside a running node, where replicas lack some
+   * Describes which reads fail once the execution client is far ahead. Empty unless replicas have partial
    * state.
    */
   readonly fading: string
-  /** A condition in the words of telemetry/condition-table.ts: `the disk is full`, `no block is written …`, `make room …`. */
+  /**
+   * A condition's texts from telemetry/condition-table.ts: `the disk is full`, `block writes are paused`,
+   * `free disk space …`.
+   */
   readonly condition: { readonly says: string; readonly more: string; readonly remedy: string }
-  /** What users notice: `No request failed in the last minute.`, or nothing if that is not known. */
+  /** Recent request failures: `No request failed in the last minute.` Empty if unknown. */
   readonly unharmed: string
-  /** `2 of 3 replicas answer.` */
+  /** How many replicas are routable: `2 of 3 replicas are serving.` */
   readonly answering: string
   /** A dev cluster restarts processes that exit. */
   readonly isDev: boolean
@@ -39,75 +45,75 @@ export type Words = Omit<Verdict, 'since'>
 export const TROUBLES = {
   gatewayGone: ({ isDev }) => ({
     level: 'bad',
-    title: 'The gateway is gone',
-    effect: 'Users get no answer from it. The replicas still answer at their own addresses.',
-    advice: `${isDev ? 'Nothing: it is started again.' : 'Start it again.'} It needs no data for that.`,
+    title: 'Gateway is down',
+    effect: 'Requests to it fail. The replicas still serve at their own addresses.',
+    advice: `${isDev ? 'No action needed: it restarts automatically.' : 'Restart it.'} It needs no stored data.`,
   }),
   noBlockYet: () => ({
     level: 'watch',
     title: 'Waiting for the first block',
-    effect: 'Requests are answered as soon as one replica has it.',
+    effect: 'Requests are served as soon as one replica has it.',
     advice: null,
   }),
   noReplica: () => ({
     level: 'bad',
-    title: 'No replica can answer',
-    effect: 'Users wait, then get an error.',
-    advice: 'Look at the first replica’s log: what stops one often stops all.',
+    title: 'No replica is available',
+    effect: 'Requests wait, then fail.',
+    advice: 'Check the first replica’s log: one cause often stops all replicas.',
   }),
   mastersDiffer: ({ head, dispute }) => ({
     level: 'bad',
-    title: 'Two masters differ about a block',
-    effect: `The head stays at ${head}, whose state may be wrong. ${dispute?.text ?? 'The masters’ logs name both, and a key'}.`,
-    advice: `Ask a client that you trust for that key. Then shut the wrong master out: drover fence MASTER --from ${dispute?.block ?? 'BLOCK'}.`,
+    title: 'Masters disagree about a block',
+    effect: `The head stays at ${head}, whose state may be wrong. ${dispute?.text ?? 'The masters’ logs name both masters and a key'}.`,
+    advice: `Check that key on a node that you trust, then fence the wrong master: drover fence MASTER --from ${dispute?.block ?? 'BLOCK'}.`,
   }),
-  clientGone: ({ head, refused }) => ({
+  clientDown: ({ head, refused }) => ({
     level: 'bad',
-    title: 'The execution client is gone',
-    effect: `Users can read up to ${head}. No new block comes. ${refused}`,
-    advice: 'Start the client again. The masters go on by themselves.',
+    title: 'Execution client is down',
+    effect: `Reads are served at ${head}. No new blocks arrive. ${refused}`,
+    advice: 'Restart the execution client. The masters resume automatically.',
   }),
   chainStill: ({ head }) => ({
     level: 'bad',
-    title: 'The chain stands still',
-    effect: `Users can read up to ${head}. Drover works: the client has no newer block.`,
-    advice: 'Look at the execution client and at the consensus client beside it.',
+    title: 'Chain stalled',
+    effect: `Reads are served at ${head}. Drover is working, but the execution client has no newer block.`,
+    advice: 'Check the execution client and its consensus client.',
   }),
   feedStill: ({ head, fading }) => ({
     level: 'bad',
-    title: 'The feed stands still',
+    title: 'Feed stalled',
     effect: sentences(
-      `Users can read up to ${head}, which grows old. A running master still takes transactions.`,
+      `Reads are served at ${head}, which is falling behind. A running master still accepts transactions.`,
       fading,
     ),
-    advice: 'Look at the feed host or the brokers: they may be gone, or their disk is full.',
+    advice: 'Check the feed host or the brokers: they may be down or out of disk space.',
   }),
   noMaster: ({ isOne, head, refused }) => ({
     level: 'bad',
-    title: isOne ? 'The master is gone' : 'All masters are gone',
-    effect: `Users can read up to ${head}, which grows old. ${refused}`,
-    advice: 'Start one master: it goes on where the feed ends.',
+    title: isOne ? 'Master is down' : 'All masters are down',
+    effect: `Reads are served at ${head}, which is falling behind. ${refused}`,
+    advice: 'Start a master. It resumes from the end of the feed.',
   }),
   allImpaired: ({ who, head, condition: { says, more, remedy } }) => ({
     level: 'bad',
     title: `${who}: ${says}`,
-    effect: sentences(sentence(more), `Users can read up to ${head}, which may grow old.`),
+    effect: sentences(sentence(more), `Reads are served at ${head}, which may fall behind.`),
     advice: sentence(remedy),
   }),
   mastersRefuse: ({ isOne, head, fading }) => ({
     level: 'bad',
-    title: isOne ? 'The master takes no new block' : 'The masters take no new block',
+    title: isOne ? 'Master stalled' : 'Masters stalled',
     effect: sentences(
-      `Users can read up to ${head}, which grows old. Transactions still reach the client.`,
+      `Reads are served at ${head}, which is falling behind. Transactions still reach the execution client.`,
       fading,
     ),
-    advice: 'A block may not equal its header, or the feed is slow: the masters’ logs name it.',
+    advice: 'A block may not match its header, or the feed is slow. Check the masters’ logs.',
   }),
   mastersCatchUp: ({ head, ahead, left, fading }) => ({
     level: 'watch',
-    title: `The masters catch up${timeLeft(left)}`,
-    effect: sentences(`Users see ${head}, and the client is ${ahead} ahead.`, fading),
-    advice: 'Wait. If the distance grows, the machine of the masters is too slow.',
+    title: `Masters are catching up${timeLeft(left)}`,
+    effect: sentences(`Reads are served at ${head}, and the execution client is ${ahead} ahead.`, fading),
+    advice: 'Wait. If the lag grows, the masters’ machine is too slow.',
   }),
   impaired: ({ who, unharmed, condition: { says, more, remedy } }) => ({
     level: 'watch',
@@ -116,51 +122,60 @@ export const TROUBLES = {
     advice: sentence(remedy),
   }),
   replicaGone: ({ who, isOne, unharmed, answering, isDev }) => {
-    const goesOn = isOne ? 'goes on at the block it had' : 'go on at the blocks they had'
+    const goesOn = isOne ? 'Restart it: it' : 'Restart them: each'
     return {
       level: 'watch',
-      title: `${who} ${isOne ? 'is' : 'are'} gone`,
+      title: isOne ? `Replica ${who} is down` : `Replicas ${who} are down`,
       effect: sentences(unharmed, answering),
       advice: isDev
-        ? `Nothing: ${isOne ? 'it is' : 'they are'} started again, and ${goesOn}.`
-        : `Start ${isOne ? 'it again: it' : 'them again: they'} ${goesOn}.`,
+        ? `No action needed: ${isOne ? 'it' : 'each replica'} restarts automatically and resumes from its last block.`
+        : `${goesOn} resumes from its last block.`,
     }
   },
   replicaCatchesUp: ({ who, isOne, unharmed, answering, left }) => ({
     level: 'watch',
-    title: `${who} ${isOne ? 'catches' : 'catch'} up${timeLeft(left)}`,
+    title: `${isOne ? `Replica ${who} is` : `Replicas ${who} are`} catching up${timeLeft(left)}`,
     effect: sentences(unharmed, answering),
-    advice: left === null ? 'Wait. If the distance grows, the disk or the processor is too slow.' : null,
+    advice: left === null ? 'Wait. If the lag grows, the disk or the CPU is too slow.' : null,
   }),
   oneMasterGone: ({ who, isOne, unharmed, isDev }) => ({
     level: 'watch',
-    title: `${who} ${isOne ? 'is' : 'are'} gone`,
-    effect: sentences(unharmed, 'Another master takes new blocks.'),
-    advice: isDev ? 'Nothing: it is started again.' : 'Start it again before the other one fails.',
+    title: isOne ? `Master ${who} is down` : `Masters ${who} are down`,
+    effect: sentences(unharmed, 'Another master is publishing new blocks.'),
+    advice: isDev ? 'No action needed: it restarts automatically.' : 'Restart it before the other one fails.',
   }),
 } as const satisfies Readonly<Record<string, (figures: Figures) => Words>>
 
 export type Trouble = keyof typeof TROUBLES
 
-/** What fails while the execution client cannot be asked. @param hasHoles some state is only there */
+/**
+ * Describes which requests fail while the execution client is unreachable.
+ *
+ * @param hasPartialState true if some state exists only on the execution client
+ */
 export function refusedWithoutClient(hasHoles: boolean): string {
   return hasHoles
-    ? 'Transactions are refused, and so are reads that only the client can answer.'
-    : 'Transactions are refused.'
+    ? 'Transactions are rejected, and so are reads that need the execution client.'
+    : 'Transactions are rejected.'
 }
 
-/** geth keeps the states of this many newest blocks on default flags. */
+/** With default flags, geth keeps the state of this many recent blocks. */
 const CLIENT_STATES = 128
 
-/** @param ahead blocks of the client above the newest one here */
+/**
+ * Describes when reads of state that no replica has start to fail. Returns an empty string if replicas have
+ * the full state.
+ *
+ * @param ahead how many blocks the execution client is ahead of the cluster
+ */
 export function fadingState(hasHoles: boolean, ahead: number): string {
   if (!hasHoles) return ''
   return ahead >= CLIENT_STATES
-    ? 'Reads of state that no replica has fail.'
-    : `State that no replica has can be read until the client is ${CLIENT_STATES} blocks ahead.`
+    ? 'Reads fail if no replica has the state.'
+    : `State that no replica has stays readable until the execution client is ${CLIENT_STATES} blocks ahead.`
 }
 
-/** @param text without a capital letter and a full stop */
+/** Capitalizes `text` and appends a full stop. An empty string stays empty. */
 export function sentence(text: string): string {
   return text === '' ? '' : `${text.charAt(0).toUpperCase()}${text.slice(1)}.`
 }

@@ -33,14 +33,14 @@ function slotKept(slotNumber: bigint) {
   return { block, executed }
 }
 
-test('SLOTNUM is the header’s slot number (EIP-7843)', () => {
+test('SLOTNUM returns the header’s slot number (EIP-7843)', () => {
   const { executed } = slotKept(77n)
   assert.ok(executed.delta.slots.count > 0)
   const values = Array.from({ length: executed.delta.slots.count }, (_, i) => slotAt(executed.delta, i))
   assert.ok(values.some(({ value }) => value[31] === 77 && value.slice(0, 31).every((byte) => byte === 0)))
 })
 
-test('a block’s gas is the larger of its regular and its state gas, not what receipts add up to (EIP-8037)', () => {
+test('block gas is the larger of regular and state gas, not the sum of the receipts (EIP-8037)', () => {
   const { block, executed } = slotKept(1n)
   const paid = executed.receipts.at(-1)?.cumulativeGasUsed ?? 0n
   assert.ok(executed.gasUsed > 0n && executed.gasUsed < paid, `${executed.gasUsed} of ${paid}`)
@@ -52,7 +52,7 @@ test('a block’s gas is the larger of its regular and its state gas, not what r
   })
 })
 
-test('the access list holds each account that was touched, and what was written under the index of its writer (EIP-7928)', () => {
+test('the block access list has every touched account, and each write under its transaction index (EIP-7928)', () => {
   const { block, executed } = slotKept(77n)
   assert.ok(executed.accessList)
   const accounts = new Map(
@@ -70,7 +70,7 @@ test('the access list holds each account that was touched, and what was written 
   assert.ok(accounts.has(toHex(block.header.beneficiary)))
 })
 
-test('a transaction pays for what it touches and for each byte of its access list (EIP-2780, 7976, 7981, 8038)', () => {
+test('intrinsic gas covers touched accounts and each access list byte (EIP-2780, 7976, 7981, 8038)', () => {
   const [from, to] = [address(1), address(2)]
   const none = { from, to, value: 0n, data: new Uint8Array() }
   const gas = (more: object): bigint => intrinsicGas({ ...none, ...more }, SPEC.amsterdam)
@@ -86,7 +86,7 @@ test('a transaction pays for what it touches and for each byte of its access lis
   assert.equal(floorDataGas({ ...none, data }, SPEC.prague), 21_000n + 10n * 5n)
 })
 
-test('an estimate gives execution no more gas than a transaction has for it, and eth_call does (EIP-8037)', () => {
+test('estimateGas caps execution gas like a transaction, but eth_call does not (EIP-8037)', () => {
   const caller = createCallRunner()
   /** PUSH4 gas, GAS LT 11 JUMPI STOP, JUMPDEST 0 0 REVERT. */
   const demands = (gas: number): Uint8Array =>
@@ -103,7 +103,7 @@ test('an estimate gives execution no more gas than a transaction has for it, and
   assert.equal(estimateGas(caller, { ...input, to: address(3) }, context).kind, 'estimated')
 })
 
-test('a creation pays for its new account, also where the first contract of its sender exists (EIP-8037)', () => {
+test('a creation pays for the new account even if the sender’s first contract exists (EIP-8037)', () => {
   const world = createWorld({ 1: { nonce: 1 } }, 'amsterdam')
   const first = { nonce: 1n, balance: 0n, codeHash: fromHex(EMPTY_CODE_HASH) }
   world.view.accounts.set(toHex(createdAddress(address(1), 0n)), first)

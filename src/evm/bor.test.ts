@@ -1,4 +1,6 @@
-/** The parts of Bor's rules that no recorded block with a state shows. The expected numbers are worked out by hand. */
+/**
+ * Tests the bor rules that no recorded block with state covers. The expected values are calculated by hand.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/core.ts'
@@ -55,7 +57,7 @@ function wordsOf({ data }: Log): bigint[] {
 
 const feeLog = (gas: bigint) => [TIP * gas, FUNDS, 0n, FUNDS - TIP * gas, TIP * gas]
 
-test('each transfer that lasts is a log, the tip is the last one, and the base fee has a recipient', () => {
+test('bor logs each unreverted transfer, logs the tip last, and credits the base fee to a recipient', () => {
   const send = (opcode: string, wei: string) => `5f5f5f5f60${wei}60aa5a${opcode}`
   // CALL with 5, with 0 and with too much; CALLCODE; CREATE with 3; CREATE with 4 whose code reverts.
   const { logs, gas, view } = execute(
@@ -74,14 +76,14 @@ test('each transfer that lasts is a log, the tip is the last one, and the base f
   )
 })
 
-test('a failed transaction has the log of its fee alone, and the opcodes of blobs fail', () => {
+test('a failed bor transaction emits only the fee log, and blob opcodes are invalid', () => {
   for (const code of ['5f5ffd', '5f49', '4a']) {
     const { outcome, logs, gas } = execute(code)
     assert.deepEqual({ outcome, logs }, { outcome: { status: 0 }, logs: [feeLog(gas)] })
   }
 })
 
-test('opcode 0x44 reads the difficulty, COINBASE the fee recipient, and CLZ comes with Lisovo', () => {
+test('on bor, opcode 0x44 returns the difficulty, COINBASE the fee recipient, and CLZ activates with Lisovo', () => {
   assert.equal(execute('445f55').stored, 21n)
   assert.equal(execute('415f55').stored, BigInt(PRODUCER))
   assert.deepEqual(
@@ -90,21 +92,21 @@ test('opcode 0x44 reads the difficulty, COINBASE the fee recipient, and CLZ come
   )
 })
 
-test('precompiles come, go and change their price by fork', () => {
+test('bor adds, removes and reprices precompiles by fork', () => {
   const call = (to: string, bor: object) => execute(`5f5f5f5f61${to}61fffffa5f55`, bor)
   assert.equal(call('0100', {}).gas - call('0100', { lisovoBlock: 2 }).gas, 3_450n)
   assert.equal(
     call('0005', { lisovoBlock: 2 }).gas - call('0005', { lisovoBlock: 2, madhugiriBlock: 2 }).gas,
     300n,
   )
-  // The point evaluation refuses an empty input; an account without code takes it.
+  // The point evaluation precompile rejects empty input, but an account without code accepts it.
   assert.deepEqual(
     [1, 2].map((lisovoProBlock) => call('000a', { lisovoProBlock }).stored),
     [1n, undefined],
   )
 })
 
-test('a contract may have 32 KiB from Ahmedabad on', () => {
+test('bor allows 32 KiB of contract code from Ahmedabad on', () => {
   const create = '646180005ff35f526005601b5ff03b5f55'
   assert.deepEqual(
     [1, 2].map((ahmedabadBlock) => execute(create, { ahmedabadBlock }).stored),
@@ -112,7 +114,7 @@ test('a contract may have 32 KiB from Ahmedabad on', () => {
   )
 })
 
-test('blockAlloc replaces a code after the transactions, and keeps storage and balance', () => {
+test('blockAlloc replaces code after the transactions and preserves storage and balance', () => {
   const { view, stored } = execute('60075f55', {
     blockAlloc: { 1: { [CONTRACT]: { code: '0xfe', balance: '0x9' } } },
   })
@@ -120,14 +122,14 @@ test('blockAlloc replaces a code after the transactions, and keeps storage and b
   assert.deepEqual([stored, balance, toHex(view.code(codeHash) ?? assert.fail())], [7n, 100n, '0xfe'])
 })
 
-test("before Madhugiri a sprint's first block is refused, because no receipt shows its system calls", () => {
+test('the first block of a sprint is rejected before Madhugiri, because no receipt shows its system calls', () => {
   assert.throws(
     () => execute('00', { madhugiriBlock: 2, lisovoBlock: 2, sprint: { 0: 1 } }),
     /before bor.madhugiriBlock/,
   )
 })
 
-test('state syncs find the warm keys and transient storage of the runs before them, and share original values', () => {
+test('state sync calls share warm keys, transient storage and original values', () => {
   const events = [1, 2].map((id) => [Uint8Array.of(id), address(9), new Uint8Array(0), new Uint8Array(32)])
   const sync = decodeTransaction(Uint8Array.of(0x7f, ...encodeRlp(events)))
   // Raises a transient counter, stores it, and logs the gas of the SSTORE with 7 more, and the counter.

@@ -1,4 +1,4 @@
-/** Largest codes of contracts, in bytes (EIP-170, EIP-3860; EIP-7954 from Amsterdam on). */
+/** Size limits of contract code and init code in bytes (EIP-170, EIP-3860; EIP-7954 from Amsterdam on). */
 import { SPEC } from '#wasm/evm-values.ts'
 
 export const codeBytesMax = (spec: number): number => (spec >= SPEC.amsterdam ? 65_536 : 24_576)

@@ -1,4 +1,4 @@
-/** The EVM's environment for a block: from its header and the chain's rules. */
+/** Builds the EVM's block environment from a header and the chain rules. */
 import { blobBaseFee } from '#chain/block/fees.ts'
 import type { Header } from '#chain/header/header.ts'
 import { type Fork, isActive, type Rules } from '#chain/fork/rules.ts'
@@ -11,7 +11,8 @@ const SPEC_OF: Record<Fork, Spec> = {
   tangerine: SPEC.tangerine,
   spuriousDragon: SPEC.spuriousDragon,
   byzantium: SPEC.byzantium,
-  // revm has no Constantinople: EIP-1283 was live on testnets alone, for weeks. Petersburg is Constantinople without it.
+  // revm has no Constantinople spec, because EIP-1283 was live only on testnets, for a few weeks. Petersburg
+  // is Constantinople without it.
   constantinople: SPEC.petersburg,
   petersburg: SPEC.petersburg,
   istanbul: SPEC.istanbul,
@@ -28,9 +29,14 @@ const SPEC_OF: Record<Fork, Spec> = {
   amsterdam: SPEC.amsterdam,
 }
 
-/** EIP-7594: blobs of one transaction from Osaka on. */
+/** Maximum blobs per transaction from Osaka on (EIP-7594). */
 const BLOBS_PER_TRANSACTION_MAX = 6
 
+/**
+ * Builds the EVM environment of a block.
+ *
+ * @param checks `transaction` for full validation, or `call` for the relaxed checks of `eth_call`
+ */
 export function environmentOf(
   header: Header,
   rules: Rules,
@@ -51,7 +57,7 @@ export function environmentOf(
     difficulty: header.difficulty,
     slot: header.slotNumber,
     prevRandao: isActive(rules, 'merge') ? set.randomness(header) : undefined,
-    // A call may pretend that an older block is under rules with blobs: its header has no blob price.
+    // A call may run an older block under rules with blobs, in which case its header has no blob price.
     blob:
       blob && (header.excessBlobGas !== undefined || checks === 'call')
         ? {
@@ -60,7 +66,7 @@ export function environmentOf(
             fraction: blob.baseFeeUpdateFraction,
             blobsPerTransactionMax: isActive(rules, 'osaka')
               ? Math.min(BLOBS_PER_TRANSACTION_MAX, blob.max)
-              : blob.max || Number.MAX_SAFE_INTEGER, // a call may name blobs where no block has any
+              : blob.max || Number.MAX_SAFE_INTEGER, // calls may have blobs even on a chain without them
           }
         : undefined,
   }

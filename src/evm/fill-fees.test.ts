@@ -9,7 +9,7 @@ const GWEI = 1_000_000_000n
 const { header, rules } = createWorld({})
 const filled = (call: CallInput) => fillFees(call, { header, rules, suggestedTip: () => 5n })
 
-test('fees that are left out leave room for a base fee that doubles', () => {
+test('fillFees defaults to a fee cap that allows the base fee to double', () => {
   assert.equal(header.baseFeePerGas, GWEI)
   assert.deepEqual(filled({}), { maxPriorityFeePerGas: 5n, maxFeePerGas: 2n * GWEI + 5n })
   assert.deepEqual(filled({ maxPriorityFeePerGas: 7n }), {
@@ -19,7 +19,7 @@ test('fees that are left out leave room for a base fee that doubles', () => {
   assert.deepEqual(filled({ gasPrice: 9n }), { gasPrice: 9n })
 })
 
-test('fees that contradict each other are refused in geth’s words', () => {
+test('fillFees rejects conflicting fees with geth’s messages', () => {
   const cases: [CallInput, string][] = [
     [
       { gasPrice: 1n, maxFeePerGas: 1n },

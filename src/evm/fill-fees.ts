@@ -1,7 +1,4 @@
-/**
- * The fees that geth fills in where a transaction names none or a part (`setFeeDefaults` of internal/ethapi): room for
- * a base fee that doubles.
- */
+/** Fills in a transaction's missing fee fields, following `setFeeDefaults` in geth's internal/ethapi. */
 import { blobBaseFee } from '#chain/block/fees.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -10,12 +7,18 @@ import { refused, type Refusal } from './message.ts'
 
 export interface FeeContext {
   readonly header: Header
-  /** Of the header's own block. */
+  /** The rules of the block that `header` belongs to. */
   readonly rules: Rules
-  /** Wei per gas above the base fee; asked only where the transaction does not say. */
+  /** Returns the tip in wei per gas. Called only if the transaction does not specify one. */
   readonly suggestedTip: () => bigint
 }
 
+/**
+ * Fills in missing fee fields with geth's defaults. The default fee caps allow the base fee and the blob base
+ * fee to double.
+ *
+ * @returns the completed call, or a rejection with geth's message if the fees are invalid
+ */
 export function fillFees(call: CallInput, context: FeeContext): CallInput | Refusal {
   const { gasPrice, maxFeePerGas, maxPriorityFeePerGas, authorizationList } = call
   if (call.maxFeePerBlobGas === 0n) return refused('maxFeePerBlobGas, if specified, must be non-zero')

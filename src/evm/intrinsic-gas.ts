@@ -1,4 +1,7 @@
-/** Gas that a transaction costs before it runs (Yellow Paper §6.2; EIP-2028, 2930, 3860, 7623, 7702; Amsterdam: EIP-2780, 7976, 7981, 8038). */
+/**
+ * Computes intrinsic gas: what a transaction costs before it executes (Yellow Paper §6.2; EIP-2028, 2930,
+ * 3860, 7623, 7702; Amsterdam: EIP-2780, 7976, 7981, 8038).
+ */
 import { SPEC, type Spec } from '#wasm/evm-values.ts'
 import { equalBytes } from '#lib/bytes.ts'
 import type { Message } from './message.ts'
@@ -48,7 +51,7 @@ export function intrinsicGas(message: Costs, spec: Spec): bigint {
   const addresses = BigInt(accessList.length)
   const keys = keysIn(accessList)
   if (!isAmsterdam) return gas + ACCESS_LIST_ADDRESS_GAS * addresses + ACCESS_LIST_KEY_GAS * keys
-  // EIP-7981: the list's own bytes are paid, too.
+  // EIP-7981 also charges for the bytes of the access list.
   return (
     gas +
     (AMSTERDAM.accessListAddress + AMSTERDAM.floorToken * ADDRESS_TOKENS) * addresses +
@@ -56,7 +59,10 @@ export function intrinsicGas(message: Costs, spec: Spec): bigint {
   )
 }
 
-/** The least that a transaction with this data pays, from Prague on (EIP-7623; Amsterdam: EIP-7976, 7981). */
+/**
+ * Computes the calldata floor: the minimum gas that a transaction pays from Prague on (EIP-7623; Amsterdam:
+ * EIP-7976, 7981).
+ */
 export function floorDataGas(message: Costs, spec: Spec): bigint {
   const { data, accessList = [] } = message
   if (spec >= SPEC.amsterdam) {
@@ -68,7 +74,7 @@ export function floorDataGas(message: Costs, spec: Spec): bigint {
   return TRANSACTION_GAS + FLOOR_TOKEN_GAS * (zeros + TOKENS_PER_BYTE * others)
 }
 
-/** EIP-2780: by what the transaction touches. */
+/** Computes the base cost from what the transaction touches (EIP-2780). */
 function baseGasOfAmsterdam({ from, to, value }: Costs): bigint {
   if (to === undefined) return AMSTERDAM.transaction + AMSTERDAM.creation
   if (equalBytes(from, to)) return AMSTERDAM.transaction

@@ -1,6 +1,7 @@
 /**
- * A call as geth makes a message of it (`TransactionArgs.CallDefaults` and `ToMessage` of internal/ethapi): what a caller leaves out gets
- * geth's defaults, and both styles of fees become one. A message without a price runs in a block without a base fee.
+ * Converts call arguments to a message, following `TransactionArgs.CallDefaults` and `ToMessage` in geth's
+ * internal/ethapi. Omitted fields get geth's defaults, and legacy and EIP-1559 fees are unified. A message
+ * without a gas price runs with a base fee of zero.
  */
 import type { AccessListItem, Authorization } from '#chain/transaction/transaction.ts'
 import { type EvmEnvironment, type EvmTransaction, SPEC } from '#wasm/evm-values.ts'
@@ -12,7 +13,7 @@ export interface Message {
   readonly to: Uint8Array | undefined
   readonly nonce: bigint
   readonly gas: bigint
-  /** Wei per gas that is paid; with fee caps, the effective one. */
+  /** The effective gas price, in wei per gas. */
   readonly gasPrice: bigint
   readonly feeCap: bigint
   readonly tipCap: bigint
@@ -24,7 +25,10 @@ export interface Message {
   readonly authorizations: readonly Authorization[] | undefined
 }
 
-/** The refusals that eth_simulateV1 tells apart by their codes. More gas would help only against `intrinsicGas`. */
+/**
+ * The causes that `eth_simulateV1` distinguishes by error code. Only `intrinsicGas` can be fixed by supplying
+ * more gas.
+ */
 export type RefusalCause =
   | 'nonceTooLow'
   | 'nonceTooHigh'
@@ -35,7 +39,7 @@ export type RefusalCause =
   | 'initCodeSize'
   | 'other'
 
-/** Why a message cannot run at all, in geth's words. */
+/** A message that failed validation and cannot run. `reason` is geth's error message. */
 export interface Refusal {
   readonly kind: 'refused'
   readonly cause: RefusalCause
@@ -55,8 +59,10 @@ const ZERO_ADDRESS = new Uint8Array(20)
 const NO_BYTES = new Uint8Array(0)
 
 /**
- * Refuses a call whose fields conflict with each other or with the chain. geth checks this first
- * (`CallDefaults`).
+ * Rejects a call whose fields conflict with each other or with the chain id. geth checks this first, in
+ * `CallDefaults`.
+ *
+ * @returns undefined if there is no conflict
  */
 export function contradiction(request: CallInput, { chainId }: EvmEnvironment): Refusal | undefined {
   const { to, gasPrice, maxFeePerGas, maxPriorityFeePerGas, blobVersionedHashes, authorizationList } = request
@@ -72,7 +78,11 @@ export function contradiction(request: CallInput, { chainId }: EvmEnvironment): 
   return undefined
 }
 
-/** @param gas the message's gas limit */
+/**
+ * Builds the message for a call, or rejects conflicting arguments.
+ *
+ * @param gas the message's gas limit
+ */
 export function messageFrom(request: CallInput, environment: EvmEnvironment, gas: bigint): Message | Refusal {
   const { to, value = 0n, nonce = 0n, accessList, blobVersionedHashes, authorizationList } = request
   const contradictory = contradiction(request, environment)
@@ -109,7 +119,8 @@ function feesOf(
 }
 
 /**
- * The transaction type that carries what the message has.
+ * Converts a message to an EVM transaction of a type that supports all of its fields.
+ *
  * @param nonce see `creatorsNonce`
  */
 export function transactionFrom(

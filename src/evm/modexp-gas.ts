@@ -1,4 +1,7 @@
-/** What MODEXP costs from Osaka on (EIP-7883): geth asks for it before it looks at the lengths (EIP-7823). */
+/**
+ * Computes the gas cost of MODEXP from Osaka on (EIP-7883). geth charges it before checking the length limits
+ * (EIP-7823).
+ */
 import { bigintFrom } from '#lib/bytes.ts'
 
 const WORD = 32
@@ -7,7 +10,12 @@ const MIN_GAS = 500n
 const SMALL_COMPLEXITY = 16n
 const EXPONENT_BYTE_GAS = 16n
 
-/** @param data lengths of base, exponent and modulus, 32 bytes each, then the three; what is missing is zero */
+/**
+ * Computes the gas for a MODEXP input.
+ *
+ * @param data the lengths of base, exponent and modulus, 32 bytes each, followed by their values; zero-padded
+ *   if short
+ */
 export function modexpGas(data: Uint8Array): bigint {
   const [base, exponent, modulus] = [0, WORD, 2 * WORD].map((at) => bigintFrom(padded(data, at, WORD))) as [
     bigint,

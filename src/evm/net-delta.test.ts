@@ -47,7 +47,7 @@ function clearedOf({ cleared }: Delta): string[] {
 }
 const word = (n: number): Uint8Array => fromHex(`0x${n.toString(16).padStart(64, '0')}`)
 
-test('a slot that is set and set back within a block is not in its delta, one that stays is', () => {
+test('the delta omits a slot that is restored within the block and lists one that stays changed', () => {
   const world = createWorld({ 1: { balance: ETHER }, 2: { code: STORE, storage: { 7: 5n } } })
   const to = address(2)
   const back = execute(world, [
@@ -60,7 +60,7 @@ test('a slot that is set and set back within a block is not in its delta, one th
   assert.deepEqual(slotsOf(stays.delta), [`${toHex(to)} 7 9`])
 })
 
-test('value that comes back within a block leaves the account out', () => {
+test('the delta omits an account whose balance is restored within the block', () => {
   const bounce = code('0 0 0 0 SELFBALANCE CALLER GAS CALL STOP')
   const world = createWorld({ 1: { balance: ETHER }, 2: { code: bounce } })
   const { delta, receipts } = execute(world, [{ from: sender, nonce: 0, to: address(2), value: 1_000n }])
@@ -72,7 +72,7 @@ test('value that comes back within a block leaves the account out', () => {
   )
 })
 
-test('a contract created and destroyed in one transaction was never there', () => {
+test('the delta omits a contract that is created and destroyed in one transaction', () => {
   const world = createWorld({ 1: { balance: ETHER } })
   const init = code(`0x${toHex(address(0xdead)).slice(2)} SELFDESTRUCT`)
   const { delta } = execute(world, [{ from: sender, nonce: 0, value: 3n, data: init }])
@@ -82,7 +82,7 @@ test('a contract created and destroyed in one transaction was never there', () =
   assert.equal(delta.cleared.length, 0)
 })
 
-test('from Cancun on a contract that was there survives its SELFDESTRUCT without its balance', () => {
+test('from Cancun on, SELFDESTRUCT only moves the balance of an existing contract', () => {
   const world = createWorld({ 1: { balance: ETHER }, 2: { code: DIE, balance: 9n, storage: { 7: 5n } } })
   const { delta } = execute(world, [{ from: sender, nonce: 0, to: address(2) }])
   const accounts = accountsOf(delta)
@@ -91,7 +91,7 @@ test('from Cancun on a contract that was there survives its SELFDESTRUCT without
   assert.deepEqual([slotsOf(delta), clearedOf(delta)], [[], []])
 })
 
-test('before Cancun it is deleted, and its storage cleared where it had any', () => {
+test('before Cancun, SELFDESTRUCT deletes the contract and clears any storage', () => {
   const world = createWorld(
     { 1: { balance: ETHER }, 2: { code: DIE, storage: { 7: 5n } }, 3: { code: DIE } },
     'shanghai',
@@ -106,8 +106,8 @@ test('before Cancun it is deleted, and its storage cleared where it had any', ()
   assert.deepEqual([slotsOf(delta), clearedOf(delta)], [[], [toHex(address(2))]])
 })
 
-test('a contract destroyed and created again lists all its slots beside being cleared', () => {
-  // The factory deploys with CREATE2 what its input says; what it deploys stores 1 in slot 7 as it is created.
+test('the delta marks a destroyed and recreated contract as cleared and lists all its slots', () => {
+  // The factory deploys its input with CREATE2. The init code stores 1 in slot 7.
   const factory = code('CALLDATASIZE 0 0 CALLDATACOPY 0 CALLDATASIZE 0 0 CREATE2 STOP')
   const init = concatBytes(code('1 7 SSTORE'), shifted(DIE, 5))
   const created = keccak256(
@@ -128,7 +128,7 @@ test('a contract destroyed and created again lists all its slots beside being cl
   assert.ok(!accountsOf(again.delta).has(toHex(created)), 'nonce, balance and code are what they were')
 })
 
-test('a SELFDESTRUCT that is reverted destroys nothing', () => {
+test('a reverted SELFDESTRUCT has no effect', () => {
   const target = toHex(address(2)).slice(2)
   const revertAfter = code(`0 0 0 0 0 0x${target} GAS CALL POP 0 0 REVERT`)
   const world = createWorld(
@@ -141,7 +141,7 @@ test('a SELFDESTRUCT that is reverted destroys nothing', () => {
   assert.deepEqual(clearedOf(delta), [])
 })
 
-test('a withdrawal of nothing creates nothing, one of a gwei does', () => {
+test('a zero withdrawal creates no account, but one of 1 Gwei does', () => {
   const world = createWorld({})
   const to = (n: number, amount: bigint) => ({ index: 0n, validatorIndex: 0n, address: address(n), amount })
   const { delta } = execute(world, [], [to(5, 0n), to(6, 1n), to(6, 2n)] as never[])
@@ -151,7 +151,7 @@ test('a withdrawal of nothing creates nothing, one of a gwei does', () => {
   )
 })
 
-test('a delegation is code of the account that signed it, until it signs another (EIP-7702)', () => {
+test('a delegation is the authority’s code until another replaces it (EIP-7702)', () => {
   const key = new SigningKey(`0x${'11'.repeat(32)}`)
   const authority = keccak256(fromHex(key.publicKey).subarray(1)).subarray(12)
   const authorize = (to: Uint8Array, nonce: bigint) => {
@@ -187,7 +187,7 @@ test('a delegation is code of the account that signed it, until it signs another
   assert.deepEqual(both.delta.codes, [], 'code that it had before is not new')
 })
 
-test('a block that breaks the rules is refused with the reason, and the next one is executed as if it had not been', () => {
+test('executeBlock rejects an invalid block with the reason, without affecting the next block', () => {
   const world = createWorld({ 1: { balance: ETHER }, 2: { code: STORE } })
   const refusalOf = (transactions: readonly WorldTransaction[]): string => {
     const outcome = executeBlock(nextBlock(world, transactions), world.rules, world.view)
@@ -213,7 +213,7 @@ test('a block that breaks the rules is refused with the reason, and the next one
   assert.deepEqual(slotsOf(delta), [`${toHex(to)} 7 9`])
 })
 
-test('a block that needs state which is not there is refused with its keys', () => {
+test('executeBlock reports the keys of missing state', () => {
   const world = createWorld({ 1: { balance: ETHER }, 2: { code: code('7 SLOAD STOP'), storage: { 7: 1n } } })
   const lacking = Object.assign(Object.create(world.view) as typeof world.view, { slot: () => -1 })
   const outcome = executeBlock(
@@ -226,7 +226,7 @@ test('a block that needs state which is not there is refused with its keys', () 
   assert.deepEqual(outcome.missing, [{ kind: 'slot', address: toHex(address(2)), slot: toHex(word(7)) }])
 })
 
-test('a pace that throws ends a block, between its transactions or within one, and leaves nothing of it', () => {
+test('a throwing pace callback aborts a block between or within transactions and leaves no changes', () => {
   const endless = code('JUMPDEST 0 JUMP')
   const over = new Error('nobody waits for it')
   for (const runs of [endless, code('STOP')])
@@ -244,7 +244,7 @@ test('a pace that throws ends a block, between its transactions or within one, a
     }
 })
 
-/** {@link deploying} behind `before` bytes of other init code. */
+/** Like {@link deploying}, but placed after `before` bytes of other init code. */
 function shifted(runtime: Uint8Array, before: number): Uint8Array {
   const init = deploying(runtime)
   init[5] = (init[5] as number) + before

@@ -58,7 +58,7 @@ function accountsOf(delta: Delta) {
   )
 }
 
-test('before Byzantium each receipt holds the root of the state after its transaction', () => {
+test('receipts before Byzantium contain the intermediate state root', () => {
   for (const fork of ['homestead', 'tangerine', 'spuriousDragon'] satisfies Fork[]) {
     const store = code('0 CALLDATALOAD 7 SSTORE STOP')
     const world = createWorld({ 1: { balance: ETHER }, 2: { code: store } }, fork)
@@ -94,7 +94,7 @@ function withoutReward(delta: Delta, fork: Fork): Delta {
   return makeDelta({ accounts, slots, cleared: [], codes: [] })
 }
 
-test('an empty account that was there is gone once it is touched, from Spurious Dragon on (EIP-161)', () => {
+test('touching an existing empty account deletes it from Spurious Dragon on (EIP-161)', () => {
   const touch = (fork: Fork) => {
     const world = createWorld({ 1: { balance: ETHER }, 5: {} }, fork)
     assert.ok(world.view.accounts.has(toHex(address(5))), 'a genesis may hold an empty account')
@@ -107,7 +107,7 @@ test('an empty account that was there is gone once it is touched, from Spurious 
   }
 })
 
-test('an account that is not there is made by touching it before Spurious Dragon, and not after', () => {
+test('touching a non-existent account creates it only before Spurious Dragon', () => {
   const touch = (fork: Fork) => {
     const world = createWorld({ 1: { balance: ETHER } }, fork)
     return accountsOf(execute(world, [{ from: sender, nonce: 0, to: address(5) }]).delta).get(
@@ -118,7 +118,7 @@ test('an account that is not there is made by touching it before Spurious Dragon
   assert.equal(touch('spuriousDragon'), undefined)
 })
 
-test('proof of work is rewarded with 5, 3 and 2 ether, a 32nd for each ommer, and less the older an ommer is', () => {
+test('block rewards are 5, 3 and 2 ether plus 1/32 per ommer, and ommer rewards fall with age', () => {
   for (const [fork, reward] of [
     ['homestead', 5n],
     ['byzantium', 3n],
@@ -138,7 +138,7 @@ test('proof of work is rewarded with 5, 3 and 2 ether, a 32nd for each ommer, an
   }
 })
 
-test('the DAO fork moves the balances of its accounts to the contract that refunds them, before the first transaction', () => {
+test('the DAO fork moves the drained balances to the refund contract before the first transaction', () => {
   const drained = fromHex('0xd4fe7bc31cedb7bfb8a345f31e668033056b2728')
   const refunds = '0xbf4ed7b27f1d666546e30d74d50d173d20bca754'
   const world = createWorld({ 1: { balance: ETHER } }, 'homestead')
@@ -153,13 +153,13 @@ test('the DAO fork moves the balances of its accounts to the contract that refun
   const accounts = accountsOf(delta)
   assert.deepEqual([accounts.get(toHex(drained))?.balance, accounts.get(toHex(drained))?.nonce], [0n, 3n])
   assert.equal(accounts.get(refunds)?.balance, 40n)
-  assert.equal(accounts.size, 116 + 1 + 3, 'those that are not there are made, as geth makes them')
+  assert.equal(accounts.size, 116 + 1 + 3, 'non-existent accounts are created, as in geth')
   assert.ok('stateRoot' in (receipts[0]?.outcome ?? {}))
   const before = execute(world, [transaction], { rules: { ...world.rules, fork: 'dao' } })
   assert.ok(!accountsOf(before.delta).has(toHex(drained)), 'blocks after it move nothing')
 })
 
-test('a pace that throws ends an old block within a transaction, and leaves nothing of it', () => {
+test('a throwing pace callback aborts an old-fork block within a transaction and leaves no changes', () => {
   const world = createWorld({ 1: { balance: ETHER }, 2: { code: code('JUMPDEST 0 JUMP') } }, 'frontier')
   const endless = { from: sender, nonce: 0, to: address(2), gas: 10_000_000n }
   const over = new Error('nobody waits for it')

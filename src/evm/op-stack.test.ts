@@ -1,4 +1,7 @@
-/** Blocks that op-geth would never give. `npm run test:chaos -- op-stack` and recorded blocks judge the right ones. */
+/**
+ * Tests invalid blocks that op-geth would never produce. Valid blocks are covered by `npm run test:chaos --
+ * op-stack` and by recorded blocks.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/core.ts'
@@ -37,11 +40,11 @@ test("from Isthmus on, withdrawalsRoot must be the message passer's storage root
   assert.equal(differenceOf({}, { withdrawals })?.field, 'withdrawalsRoot')
 })
 
-test('a wrong footprint is refused', () => {
+test('deriveBlock rejects a wrong DA footprint', () => {
   assert.equal(differenceOf({ blobGasUsed: 1n })?.field, 'blobGasUsed')
 })
 
-test("a deposit is refused with another sender than its bytes name, and under Ethereum's rules", () => {
+test("deriveBlock rejects a deposit with a mismatched sender or under Ethereum's rules", () => {
   assert.match(differenceOf({}, { senders: [address(2)] })?.computed ?? '', /another sender/)
   assert.match(
     differenceOf({}, {}, { ...world.rules, set: ETHEREUM })?.computed ?? '',

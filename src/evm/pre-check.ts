@@ -1,7 +1,8 @@
 /**
- * The checks that geth makes before it runs a message (`stateTransition.preCheck`, `buyGas` and the intrinsic
- * gas of core/state_transition.go), in the same order. As in eth_call, the sender's code and the cap of
- * EIP-7825 are not checked. revm repeats many of the checks; they are made here to get geth's error messages.
+ * Validates a message before execution, with the same checks in the same order as geth
+ * (`stateTransition.preCheck`, `buyGas` and intrinsic gas in core/state_transition.go). As in `eth_call`, the
+ * sender's code and the EIP-7825 gas cap are not checked. revm repeats many of these checks; they run here to
+ * produce geth's error messages.
  */
 import { checksumText } from '#chain/codec/checksum.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
@@ -17,22 +18,24 @@ export interface Missing {
   readonly keys: readonly MissingKey[]
 }
 
-/** EIP-7594: blobs of one transaction from Osaka on. */
+/** Maximum blobs per transaction from Osaka on (EIP-7594). */
 const BLOBS_MAX = 6
 const BLOB_HASH_VERSION = 1
 const NONCE_MAX = (1n << 64n) - 1n
 const WORD_MAX = (1n << 256n) - 1n
-/** The core counts wei per gas in 128 bits; no balance pays more. */
+/** revm holds gas prices in 128 bits. No real balance could pay more. */
 const PRICE_MAX = (1n << 128n) - 1n
 
-/** An account's record is all that the checks read. */
+/** The only state access that the checks need. */
 export interface Accounts {
   account(address: Uint8Array, out: Uint8Array): number
 }
 
 /**
- * Undefined where the message may run.
- * @param rigour `validated` as in a block (eth_simulateV1 with `validation`): the nonce counts, and so does a price of zero
+ * Validates a message, and returns undefined if it may run.
+ *
+ * @param mode `validated` applies block rules, for `eth_simulateV1` with `validation`: the nonce is checked,
+ *   and a zero gas price is not exempt from the base fee
  */
 export function preCheck(
   message: Message,
@@ -60,7 +63,11 @@ function checkNonce({ from, nonce }: Message, view: Accounts): Refusal | Missing
   return state === NONCE_MAX ? refused(`nonce has max value: ${who}, nonce: ${state}`) : undefined
 }
 
-/** @param isFree a message may name no price */
+/**
+ * Checks the fee caps.
+ *
+ * @param isFree whether a message without a gas price is allowed
+ */
 function checkFees(
   { from, feeCap, tipCap }: Message,
   { spec, baseFee }: EvmEnvironment,
@@ -132,18 +139,24 @@ function checkPrice({ feeCap, blobFeeCap = 0n }: Message): Refusal | undefined {
   return refused('a price above 2^128-1 wei per gas is not supported')
 }
 
-/** Wei of an account; 0 where there is none. */
+/** Reads an account's balance in wei, which is 0 if the account does not exist. */
 export function balanceOf(address: Uint8Array, view: Accounts): bigint | Missing {
   return fieldOf(address, view, { from: 8, to: 40 })
 }
 
+/**
+ * Reads an account's nonce, which is 0 if the account does not exist.
+ *
+ * @returns the missing key instead if the account is not available locally
+ */
 export function nonceOf(address: Uint8Array, view: Accounts): bigint | Missing {
   return fieldOf(address, view, { from: 0, to: 8 })
 }
 
 /**
- * The nonce for the core, which does not check it. A new contract gets its address from the account's own nonce. But
- * from Amsterdam on, revm 43 takes the transaction's to see whether that address is new and costs state gas (EIP-8037).
+ * Returns the nonce to pass to revm, which does not validate it for calls. A new contract's address comes
+ * from the account's own nonce. From Amsterdam on, however, revm 43 uses the transaction's nonce to decide
+ * whether that address is new and costs state gas (EIP-8037).
  */
 export function creatorsNonce(
   { from, to }: Message,
@@ -152,7 +165,7 @@ export function creatorsNonce(
 ): bigint | Missing {
   if (to !== undefined || spec < SPEC.amsterdam) return 0n
   const nonce = nonceOf(from, view)
-  // revm refuses a transaction with the last nonce. geth runs it, and its creation fails.
+  // revm rejects a transaction with the maximum nonce, whereas geth runs it and the creation fails.
   return nonce === NONCE_MAX ? 0n : nonce
 }
 

@@ -1,14 +1,16 @@
-/** The addresses of a fork's precompiles. */
+/** Lists the precompile addresses of each fork. */
 import { type CoreRules, SPEC, type Spec } from '#wasm/evm-values.ts'
 import type { Hex } from '#lib/bytes.ts'
 
-/** Precompiles have the addresses from 1 to this, by the fork that added the last of them; P256VERIFY (EIP-7951) is apart. */
+/**
+ * The highest precompile address by fork. Addresses are consecutive from 1, except for P256VERIFY (EIP-7951).
+ */
 const LAST: readonly (readonly [from: Spec, last: number])[] = [
   [SPEC.prague, 0x11], [SPEC.cancun, 0x0a], [SPEC.istanbul, 9], [SPEC.byzantium, 8], [SPEC.frontier, 4],
 ] // biome-ignore format: one table
 const P256_VERIFY = 0x100
 
-/** What decides about the precompiles. */
+/** The fork and chain rules that determine the set of precompiles. */
 export interface EvmVersion {
   readonly spec: Spec
   readonly chain?: CoreRules | undefined
@@ -16,6 +18,7 @@ export interface EvmVersion {
 
 const known = new Map<Spec, ReadonlySet<Hex>>()
 
+/** Returns the addresses of the active precompiles, including chain-specific additions and removals. */
 export function precompilesOf({ spec, chain }: EvmVersion): ReadonlySet<Hex> {
   const ofFork = known.get(spec) ?? new Set(numbersOf(spec).map(addressOf))
   known.set(spec, ofFork)

@@ -1,4 +1,7 @@
-/** The core's fast loop (`crates/src/sprint.rs`) against revm alone, which runs when the steps are watched. */
+/**
+ * Differential test of the fast interpreter loop (`crates/src/sprint.rs`) against plain revm, which runs when
+ * steps are traced.
+ */
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -44,7 +47,7 @@ const UNTOLD = {
 const evm = createEvm()
 
 for (const fork of FORKS)
-  test(`random code ends alike with and without sprints, in ${fork}`, () => {
+  test(`random code has the same outcome with and without the fast loop in ${fork}`, () => {
     const [world, prng] = [createWorld({}, fork), createPrng(fork)]
     let returned = 0
     for (let i = 0; i < PROGRAMS; i++) {
@@ -57,7 +60,7 @@ for (const fork of FORKS)
     assert.ok(returned > PROGRAMS / 4, `${returned} programs returned`)
   })
 
-test('sprints stop at both ends of the stack, at the end of the code, and before a wrong jump', () => {
+test('the fast loop stops at stack limits, at the end of the code and before an invalid jump', () => {
   const programs = [
     ...['1', '0x1000000', 'PUSH0', 'DUP1'].map((word) => `1 ${`${word} `.repeat(1_024)}`),
     ...Array.from({ length: 256 }, (_, opcode) => toHex(Uint8Array.of(opcode)).slice(2)).flatMap((opcode) =>

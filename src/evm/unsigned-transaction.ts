@@ -1,4 +1,7 @@
-/** The transaction that geth makes of a call for a simulated block (`TransactionArgs.ToTransaction`), without a signature. */
+/**
+ * Converts a call to the unsigned transaction that represents it in a simulated block, following geth's
+ * `TransactionArgs.ToTransaction`.
+ */
 import type { Unencoded } from '#chain/transaction/transaction-rlp.ts'
 import { encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
@@ -6,18 +9,21 @@ import { keccak256 } from '#wasm/keccak.ts'
 import type { CallInput } from '#chain/call-input.ts'
 import { shortLived } from '#lib/bytes.ts'
 
-/** The chain id that geth reads out of a legacy transaction whose v is 0: (0 − 35) / 2 in 64 bits. */
+/** The chain id that geth derives from a legacy transaction whose v is 0: (0 − 35) / 2 in 64 bits. */
 const CHAIN_OF_NO_SIGNATURE = 0x7fffffffffffffeen
 
 export interface Filled {
   readonly nonce: bigint
   readonly gas: bigint
   readonly chainId: bigint
-  /** The block has no base fee, so the transaction names a gas price. */
+  /** The block has no base fee, so the transaction uses a legacy gas price. */
   readonly legacyFees?: boolean | undefined
 }
 
-/** With a gas price a legacy transaction, whatever else the call has; else of the newest type that the call needs. */
+/**
+ * Builds an encoded transaction with a zero signature from a call. A call with a gas price always becomes a
+ * legacy transaction. Any other gets type 2, or type 3 or 4 if it has blobs or authorizations.
+ */
 export function unsignedTransaction(
   call: CallInput,
   { nonce, gas, chainId, legacyFees }: Filled,
@@ -26,7 +32,7 @@ export function unsignedTransaction(
   const gasPrice = call.gasPrice ?? (legacyFees === true ? 0n : undefined)
   const { maxFeePerGas = 0n, maxPriorityFeePerGas = 0n, maxFeePerBlobGas = 0n } = call
   const { blobVersionedHashes, authorizationList } = call
-  // `Object.assign` and not a spread, which costs several times as much where fields follow it.
+  // Uses `Object.assign`, because a spread followed by more fields is several times slower.
   const common = { nonce, gasLimit: gas, value, data, v: 0n, r: 0n, s: 0n }
   if (to) Object.assign(common, { to })
   if (gasPrice !== undefined)

@@ -1,6 +1,7 @@
 /**
- * Requests of users, over HTTP and WebSockets. Every request has a limit for its time and size, and waits its turn. Above a limit it is
- * refused with a code that clients retry.
+ * The gateway's JSON-RPC entry point for HTTP and WebSockets. Each request is subject to a timeout, a size
+ * limit and admission control before it is dispatched. A request over a limit is rejected with an error code
+ * that callers retry.
  */
 import type { AnswerBody } from '#rpc/subscriptions/answer-texts.ts'
 import type { ClientKey } from '#lib/fairness/room.ts'
@@ -73,7 +74,12 @@ export function createEdge(
   const { clock, metrics } = parts
   const renderAnswer = createAnswerRenderer(parts.condition)
 
-  /** @param finish gets undefined if there is no room. A second async function would cost a promise more. */
+  /**
+   * Admits and dispatches one body.
+   *
+   * @param finish receives undefined if the gateway is at capacity. It is a callback because a second async
+   *   function would cost another promise.
+   */
   const solve = async <T>(
     asked: Glance | Calls,
     { minBlock, asker }: { readonly minBlock: number; readonly asker: PinnedAsker },
@@ -130,7 +136,7 @@ export function createEdge(
     minBlock: number,
     asker: Asker,
   ): Promise<RpcHttpResponse> => {
-    const name = nameOf(asked.body) // the body is lent
+    const name = nameOf(asked.body) // read it now: the body's buffer is only borrowed
     const response = await solve(asked, { minBlock, asker }, render)
     const { status } = response
     const attributes = { 'rpc.system': 'jsonrpc', 'http.response.status_code': status }
@@ -157,7 +163,7 @@ export function createEdge(
     },
     isReady: parts.isReady,
     condition: parts.condition,
-    notReady: 'no replica holds a head to serve, or the gateway has no read grant',
+    notReady: 'no replica has a head to serve, or the gateway has no read lease',
     metrics: () => parts.meter.render(),
     more: { '/status': () => json(200, JSON.stringify(parts.status())) },
   }
@@ -186,7 +192,8 @@ async function solvePinned(
   if (isOfPool || (await pins.reach(limits.pin, limits.asker.signal))) return solver.solve(asked, limits)
   const calls = readCalls(asked.body)
   if (typeof calls === 'string') return calls
-  // A transaction among reads is refused too. ethers asks for the head in the same batch, and would report a failure.
+  // A transaction in a batch of reads is rejected too: ethers requests the head in the same batch, and would
+  // report a failure.
   const refusals = calls.items.map((item) => (isSettled(item) ? item : failure(item, TOO_OLD)).json)
   return {
     batch: calls.batch,
@@ -213,7 +220,7 @@ class HttpAsker implements Asker {
     return this.#request instanceof Admitted && this.#request.isPrivate
   }
 
-  /** Not copied: the signal costs something to make. */
+  /** A getter, because the signal is expensive to create. */
   get signal(): AbortSignal {
     return this.#request.signal
   }

@@ -21,8 +21,8 @@ import { block, echoHead, headAt, SECRET, startStubReplica } from './testing/stu
 type Master = StubMaster['answer']
 
 /**
- * A whole gateway in front of stub replicas and masters, on virtual time. A master that gives undefined is
- * away.
+ * Starts a full gateway in front of stub replicas and masters, on virtual time. A master handler that returns
+ * undefined simulates an execution client that is down.
  */
 async function rig(
   options: {
@@ -118,7 +118,7 @@ function textOf(response: HttpResponse): string {
 const RAW = `0x02${'11'.repeat(40)}`
 const HASH = toHex(keccak256(fromHex(RAW)))
 
-test('a batch is answered in order: what replicas know at one head, what masters know, what is no method, exact ids', async () => {
+test('the gateway serves a mixed batch in order, at one head and with exact ids, including unknown methods', async () => {
   const { post, replicas, scope } = await rig({
     masters: { 'm1:1': () => ({ result: { pending: '0x1' } }) },
   })
@@ -163,7 +163,7 @@ test('a batch is answered in order: what replicas know at one head, what masters
   await scope.close()
 })
 
-test('a body that a glance takes for a replica is read where the answer says otherwise', async () => {
+test('the gateway parses a body if the replica response contradicts the method scan', async () => {
   const { post, asked, scope, replicas } = await rig({
     masters: { 'm1:1': () => ({ result: HASH }) },
   })
@@ -186,7 +186,7 @@ test('a body that a glance takes for a replica is read where the answer says oth
   await scope.close()
 })
 
-test('a transaction goes to every master; one that is away, or knew it before, costs nothing; a refusal is the real one', async () => {
+test('a transaction goes to every master, tolerates one that is down or already knows it, and returns the real rejection', async () => {
   const known: Master = () => ({ error: { code: -32000, message: 'already known' } })
   const low: Master = () => ({ error: { code: -32000, message: 'nonce too low: next nonce 5, tx nonce 4' } })
   const takes: Master = () => ({ result: HASH })
@@ -205,7 +205,7 @@ test('a transaction goes to every master; one that is away, or knew it before, c
   assert.equal((await send({ 'a:1': () => undefined })).answer.error.code, -32005)
 })
 
-test('a transaction can be sent with the wish to wait until a served block has it', async () => {
+test('eth_sendRawTransactionSync waits until a served block includes the transaction', async () => {
   const { call, clock, replicas, asked, scope } = await rig({ masters: { 'a:1': () => ({ result: HASH }) } })
   const receipt = { transactionHash: HASH, blockNumber: '0x6a' }
   for (const replica of replicas)
@@ -231,7 +231,7 @@ test('a transaction can be sent with the wish to wait until a served block has i
   await scope.close()
 })
 
-test('one client cannot take all waits for receipts, and replicas can tell the clients apart', async () => {
+test('one caller cannot use up the receipt wait quota, and replicas can distinguish callers', async () => {
   const masters = { 'a:1': () => ({ result: HASH }) }
   const { post, replicas, scope } = await rig({ masters, inFlightMax: 1_000 })
   const clients = new Set<unknown>()
@@ -251,7 +251,7 @@ test('one client cannot take all waits for receipts, and replicas can tell the c
   await scope.close()
 })
 
-test('a transaction that no block has is asked of a master; where none can be asked nobody says that it does not exist', async () => {
+test('a lookup of a transaction in no block goes to a master, and never returns null if no master is available', async () => {
   const forward = (body: Uint8Array) => ({
     batch: false,
     items: [
@@ -285,7 +285,7 @@ test('a transaction that no block has is asked of a master; where none can be as
   )
 })
 
-test('X-Min-Block waits for the head that it names, and is refused with a code that clients retry when it does not come', async () => {
+test('X-Min-Block waits for the requested head, and fails with a retryable code on timeout', async () => {
   const { post, replicas, clock, scope } = await rig()
   clock.after(20, () => {
     for (const replica of replicas) replica.apply(headAt(6))
@@ -300,7 +300,7 @@ test('X-Min-Block waits for the head that it names, and is refused with a code t
   await scope.close()
 })
 
-test('over its limits the gateway refuses and lives: bodies, requests under way, nobody to ask', async () => {
+test('the gateway rejects requests and keeps running with oversized bodies, too many requests or no backends', async () => {
   const { post, replicas, transport, addresses, clock, gateway, scope } = await rig({
     inFlightMax: 1,
     queuedMax: 1,
@@ -323,7 +323,7 @@ test('over its limits the gateway refuses and lives: bodies, requests under way,
   await scope.close()
 })
 
-test('a request that stops the replicas that take it reaches two of them, and light reads go on', async () => {
+test('a request that hangs replicas reaches only two of them, and light reads continue', async () => {
   const { clock, transport, replicas, addresses, post, scope } = await rig({ replicas: 4 })
   const taken = new Set<number>()
   for (const [i, replica] of replicas.entries())
@@ -353,7 +353,7 @@ test('a request that stops the replicas that take it reaches two of them, and li
 
 for (const masters of [1, 2])
   for (const count of [1, 2])
-    test(`a proven head is served though masters name later ones (replicas: ${count}, masters: ${masters})`, async () => {
+    test(`a proven head is served although masters report later ones (replicas: ${count}, masters: ${masters})`, async () => {
       const names = ['a:1', 'b:1'].slice(0, masters)
       const cluster = await rig({
         masters: Object.fromEntries(names.map((name) => [name, () => ({ result: '0x1' })])),
@@ -378,7 +378,7 @@ for (const masters of [1, 2])
       await scope.close()
     })
 
-test('once a master has answered, those that were not asked yet are not', async () => {
+test('a forwarded read goes to no further master once one has responded', async () => {
   const { call, asked, clock, scope } = await rig({
     masters: {
       'm1:1': () => new Promise(() => {}),
@@ -392,7 +392,7 @@ test('once a master has answered, those that were not asked yet are not', async 
   await scope.close()
 })
 
-test('a forwarded read does not wait for a master that hangs', async () => {
+test('a forwarded read does not wait for a hung master', async () => {
   const hangs: Master = () => new Promise(() => {})
   const { call, scope, clock } = await rig({ masters: { 'a:1': hangs, 'b:1': () => ({ result: '0x1' }) } })
   for (let i = 0; i < 3; i++) {
@@ -402,7 +402,7 @@ test('a forwarded read does not wait for a master that hangs', async () => {
   await scope.close()
 })
 
-test('a client that does not have the block is no answer while another one has it', async () => {
+test('a forwarded read skips an execution client that lacks the block if another one has it', async () => {
   const without: Master = () => ({ error: { code: -32000, message: 'header for hash not found' } })
   const state = new Map<string, Master>([['b:1', () => ({ result: '0x5' })]])
   const { call, replicas, scope } = await rig({
@@ -430,7 +430,7 @@ test('a client that does not have the block is no answer while another one has i
   await scope.close()
 })
 
-test('a client that does not know the method is no answer in place of a replica', async () => {
+test('a "method not found" from an execution client does not replace the response of a replica', async () => {
   const unknown = 'the method trace_transaction does not exist/is not available'
   const geth: Master = () => ({ error: { code: -32601, message: unknown } })
   let other = geth
@@ -452,7 +452,7 @@ test('a client that does not know the method is no answer in place of a replica'
   await scope.close()
 })
 
-test('masters whose client lags, is maintained, silent or away are not asked for pending; none is asked first because it is named first', async () => {
+test('reads of pending skip masters that lag, are under maintenance, unresponsive or down, regardless of configured order', async () => {
   const { call, masters, asked, clock, scope } = await rig({
     masters: { 'a:1': () => ({ result: 'a' }), 'b:1': () => ({ result: 'b' }) },
   })
@@ -476,7 +476,7 @@ test('masters whose client lags, is maintained, silent or away are not asked for
   await scope.close()
 })
 
-test('the refusal of a transaction by a client at the head outweighs the acceptance of one that lags', async () => {
+test('a rejection by an execution client at the head outweighs an acceptance by a lagging one', async () => {
   const low: Master = () => ({ error: { code: -32000, message: 'nonce too low' } })
   const { call, masters, clock, scope } = await rig({
     masters: { 'a:1': () => ({ result: HASH }), 'b:1': low },
@@ -491,7 +491,7 @@ test('the refusal of a transaction by a client at the head outweighs the accepta
   await scope.close()
 })
 
-test('a transaction is sent again after a full pool, and no more once its nonce is used', async () => {
+test('a transaction is rebroadcast after a full pool, and no longer once its nonce is used', async () => {
   const answers = [HASH, 'txpool is full', 'txpool is full', 'nonce too low']
   let sent = 0
   const { call, replicas, gateway, clock, scope } = await rig({
@@ -522,7 +522,7 @@ test('a transaction is sent again after a full pool, and no more once its nonce 
   await scope.close()
 })
 
-test('a request whose user leaves, or whose time ends, in the queue reaches no replica', async () => {
+test('a queued request reaches no replica if its caller disconnects or it times out', async () => {
   const { gateway, replicas, clock, scope } = await rig({ replicas: 1, inFlightMax: 1 })
   for (const replica of replicas)
     replica.answer = (body, { head }) => clock.sleep(8_000).then(() => echoHead(body, head))
@@ -549,7 +549,7 @@ test('a request whose user leaves, or whose time ends, in the queue reaches no r
   await scope.close()
 })
 
-test('members come and go while the gateway runs, and the status lists those of the directory', async () => {
+test('members can join and leave at runtime, and /status lists those in the directory', async () => {
   const { directory, transport, clock, gateway, replicas, call, scope } = await rig({ replicas: 1 })
   const [old] = replicas
   const young = await startStubReplica({ address: 'young:1', at: headAt(5) }, { transport, clock })
@@ -578,7 +578,7 @@ test('members come and go while the gateway runs, and the status lists those of 
   await scope.close()
 })
 
-test('the status keeps the name of a member that is away', async () => {
+test('/status keeps the name of an unreachable member', async () => {
   const { addresses, transport, clock, gateway, scope } = await rig({ replicas: 1 })
   const lines = () => gateway.status().replicas.map(({ id, phase }) => [id, phase])
   const [[name] = []] = lines()
@@ -589,7 +589,7 @@ test('the status keeps the name of a member that is away', async () => {
   await scope.close()
 })
 
-test('subscribers hear of each head that the cluster had, and never before it is served', async () => {
+test('subscribers are notified of every head of the cluster, and never before it is served', async () => {
   const { clock, gateway, replicas, scope } = await rig({ replicas: 2 })
   const [base, b106, b107, other107] = [block(105), block(106), block(107), block(107, 1)]
   const socket = createTestSocket()
@@ -623,7 +623,7 @@ test('subscribers hear of each head that the cluster had, and never before it is
   await scope.close()
 })
 
-test('a long answer is whole until its client has taken it, and its bytes are overwritten then', async () => {
+test('the buffer of a large response is reused only after it was written to the caller', async () => {
   const { post, replicas, scope } = await rig()
   const text = JSON.stringify({ jsonrpc: '2.0', id: 1, result: 'ab'.repeat(100_000) })
   for (const replica of replicas)
@@ -640,7 +640,7 @@ test('a long answer is whole until its client has taken it, and its bytes are ov
   await scope.close()
 })
 
-test('a long answer of a master arrives, alone and in a batch', async () => {
+test('a large response from a master is delivered, alone and in a batch', async () => {
   const pool = { pending: 'ab'.repeat(1_500_000) }
   const { post, scope } = await rig({ masters: { 'm1:1': () => ({ result: pool }) } })
   const call = '{"jsonrpc":"2.0","id":7,"method":"txpool_content","params":[]}'
@@ -650,7 +650,7 @@ test('a long answer of a master arrives, alone and in a batch', async () => {
   await scope.close()
 })
 
-test('a long answer of a replica passes in a batch, between the answers of masters', async () => {
+test('a large response from a replica is delivered in a batch between responses from masters', async () => {
   const { post, replicas, scope, clock } = await rig({ masters: { 'm1:1': () => ({ result: '0x1' }) } })
   const long = JSON.stringify({ jsonrpc: '2.0', id: 1, result: 'ab'.repeat(1_500_000) })
   for (const replica of replicas)

@@ -1,8 +1,10 @@
 /**
- * A gateway stands between users and replicas. It decides one served head (`head.ts` drives the machine) and
- * keeps a link to each member (`links.ts`). It asks a holder of that head (`router.ts`), and passes on to
- * masters the calls that replicas cannot answer (`forward.ts`, `transactions.ts`). It answers users over HTTP
- * and WebSockets (`edge.ts`). It owns no state of the chain.
+ * The gateway: a JSON-RPC load balancer with a monotonic head. This file wires its components together.
+ *
+ * The gateway keeps a link to each member (`routing/links.ts`) and derives one served head from their
+ * statuses (`head/`). It serves callers over HTTP and WebSockets (`rpc-handler.ts`), routes reads to a
+ * replica that has that head (`routing/router.ts`), and forwards the calls that replicas cannot serve to
+ * masters (`forward/`, `transactions/`). It stores no chain state.
  */
 import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
@@ -69,7 +71,7 @@ export interface Sharing {
 }
 
 export interface GatewayParts {
-  /** Undefined for a gateway that is alone. */
+  /** Undefined for a standalone gateway, which belongs to no gateway group. */
   readonly sharing?: Sharing | undefined
   readonly transport: Transport
   readonly directory: Directory
@@ -79,30 +81,30 @@ export interface GatewayParts {
   readonly random: Random
   readonly log: Logger
   readonly meter: ScrapableMeter
-  /** URLs of servers outside the cluster, and the way to them. */
+  /** URLs of servers outside the cluster, and the HTTP client for them. */
   readonly outside?:
     | Readonly<Record<'upstream' | 'relay', readonly string[]> & { http: HttpClient }>
     | undefined
-  /** Without a guard, memory never counts as short. */
+  /** Without a guard, the gateway never detects memory pressure. */
   readonly memory?: MemoryGuard
-  /** Undefined if nothing is traced. */
+  /** Undefined if tracing is off. */
   readonly tracer?: Tracer | undefined
 }
 
 export interface Gateway {
-  /** For the HttpServer that the composition root listens with. */
+  /** The request handler for the HttpServer that the composition root starts. */
   readonly handle: HttpHandler
-  /** For WebSockets on the same port. */
+  /** Dependencies for serving WebSockets on the same port. */
   readonly sockets: SocketParts
   /** Runs before the HTTP handler. */
   readonly gate: HttpGate
-  /** Called when an answer breaks off after the handler has returned. */
+  /** Called when a response is aborted after the handler has returned. */
   readonly onBroken: (cause: unknown) => void
   readonly metrics: GatewayMetrics
   status(): GatewayStatus
-  /** What users have asked for since the last call, estimated. */
+  /** Returns the estimated request counts by method and by contract since the last call. */
   takeTopics(): Counts
-  /** For WebSockets at `/status`. */
+  /** Subscribes a WebSocket at `/status` to status updates. */
   readonly pushStatus: StatusPush['add']
   /** True while a replica holds the served head. */
   isReady(): boolean
@@ -113,14 +115,17 @@ export interface GatewaySettings
     GatewayOptions,
     'host' | 'port' | 'memoryMaxBytes' | 'replicas' | 'masters' | 'membersPath' | 'trustedProxies'
   > {
-  /** If undefined, there is no cache. */
+  /** Size of the response cache. Undefined disables it. */
   readonly cacheBytes?: number
   readonly trustedProxies?: readonly string[]
   /** The cluster's secret; undefined if all members are on this machine. */
   readonly secret: string | undefined
 }
 
-/** Links to the members of the directory in `scope`, and answers until it is closed. */
+/**
+ * Starts a gateway that connects to the members of the directory and serves requests until `scope` is closed.
+ * It opens no HTTP port: attach the returned handlers to a server.
+ */
 export function startGateway(options: GatewaySettings, parts: GatewayParts, scope: Scope): Gateway {
   const { clock, log } = parts
   const metrics = createGatewayMetrics(parts.meter)
@@ -173,9 +178,9 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
       onStatus(link, status) {
         times.memberIs(link.group, status.kind === 'status' ? status.phase : status.client.state)
         lastWord.heard(link, status)
-        if (status.kind === 'status') shown.heard(link.address, status.conditions)
+        if (status.kind === 'status') shown.update(link.address, status.conditions)
         if (status.kind === 'masterStatus') pending.linked(link)
-        // A master that was started a moment ago has judged no head yet.
+        // A master that has just started has not decided any head yet.
         if (status.head === undefined) return
         head.take(
           {
@@ -200,7 +205,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
       onLost(link) {
         const { address, group, member } = link
         lastWord.lost(link)
-        shown.heard(address, [])
+        shown.update(address, [])
         pending.lost(link)
         head.take({ kind: 'lost', id: address }, feedOf(member))
         if (!links.all(member.role).some((link) => link.group === group)) times.memberLeft(group)
@@ -267,7 +272,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
       failures.count()
     },
   })
-  /** The server answers with 500, and knows no log. */
+  /** Logs an unexpected error and rethrows it. The HTTP server responds with 500, but has no logger. */
   const logBug = (thrown: unknown, { signal }: Parameters<HttpHandler>[0]): never => {
     if (!signal.aborted) log.error('a request failed', { error: messageOf(thrown), code: faultCode(thrown) })
     throw thrown
@@ -311,7 +316,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     gate,
     onBroken(cause) {
       metrics.responsesAborted.add(1)
-      log.warn('an answer broke off', { error: messageOf(cause), code: faultCode(cause) })
+      log.warn('response aborted before it was complete', { error: messageOf(cause), code: faultCode(cause) })
     },
   }
   const edge = createEdge(options, {

@@ -1,6 +1,7 @@
 /**
- * The state of one body whose answer the solver cannot pass on unchanged. A run settles each call: from the
- * replica's answer, at a master, or in the gateway. All calls of a run see the same head (P8).
+ * Slow path of the dispatcher: executes a body whose response cannot be passed through from a replica
+ * unchanged. Each call is resolved from the replica's response, by a master, or by the gateway itself. All
+ * calls of the body see the same head (P8 in docs/promises.md).
  */
 import { fromUtf8, joinParts } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
@@ -28,8 +29,8 @@ import { gatewayLimits } from './limits.ts'
 const FORWARDED_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 const RETRY_LATER = -32005
 const TIMED_OUT = { code: -32002, message: 'request timed out' }
-const NO_MASTER = { code: RETRY_LATER, message: 'no master can be asked for this now, try again' }
-const NO_REPLICA = { code: RETRY_LATER, message: 'no replica can answer at the current head now, try again' }
+const NO_MASTER = { code: RETRY_LATER, message: 'no master is available for this request, try again' }
+const NO_REPLICA = { code: RETRY_LATER, message: 'no replica is available at the current head, try again' }
 const BELOW_MIN = { code: RETRY_LATER, message: 'the served head is below X-Min-Block, try again' }
 const OVERLOADED = { code: RETRY_LATER, message: 'too many requests, try again' }
 const SHORT = ownRefusal(OVERLOADED)
@@ -50,7 +51,7 @@ export interface Parts {
   readonly links: Links
   readonly clock: Clock
   readonly metrics: GatewayMetrics
-  /** See MemoryGuard. */
+  /** Reports memory pressure. See MemoryGuard. */
   readonly isShort: (wantedBytes?: number) => boolean
 }
 
@@ -92,7 +93,7 @@ export class Run {
     }
   }
 
-  /** The head of the whole body, for the response's headers. */
+  /** Returns the head that the whole body was bound to, for the response headers. */
   async boundTo(): Promise<{ head?: HeadContext; verifiedNumber?: number }> {
     const routed = this.#bound && (await this.#bound)
     if (routed?.kind === 'answer') {
@@ -110,7 +111,7 @@ export class Run {
     if (routed.kind === 'unavailable') return this.#unavailable(call)
     const item = routed.answer.items[this.#toReplicas.indexOf(call)]
     switch (item?.kind) {
-      case undefined: // fewer items than calls: a broken replica left this one out
+      case undefined: // fewer items than calls: a faulty replica omitted this one
         return failure(call, NO_REPLICA)
       case 'silent':
         return {}
@@ -126,7 +127,7 @@ export class Run {
     }
   }
 
-  /** The replica's answer, or that of a client which has the last word. */
+  /** Returns the replica's response, unless a dev node overrides it. */
   async #confirmed(
     call: Call,
     item: AnswerItem & { kind: 'answered' | 'encoded' },
@@ -136,14 +137,14 @@ export class Run {
     const json = item.kind === 'answered' ? item.json : item.parts
     if (!lastWord.isWanted(call)) return { json }
     const own = typeof json === 'string' ? json : fromUtf8(joinParts(json))
-    this.#limits.asker.explain?.('a client for development confirms each read of state')
+    this.#limits.asker.explain?.('checked the state read against the dev node')
     const said = await lastWord.against(own, call, { ...this.#limits, head })
     if (said === undefined) return { json }
     this.forwarded ||= true
     return success(call, said)
   }
 
-  /** The replica cannot know the answer, but a master may. */
+  /** Forwards a call that the replica cannot serve but a master may. */
   async #instead(
     call: Call,
     item: AnswerItem & { kind: 'forward' },
@@ -155,19 +156,19 @@ export class Run {
     if (call.method === 'drover_transactionStatus')
       return this.#fromMaster(call, async (params, limits) => {
         const said = await this.#parts.transactions.status((params as [string])[0], searched, limits)
-        return request.isAtReplica === true && said === UNKNOWN ? undefined : said // see mayHide
+        return request.isAtReplica === true && said === UNKNOWN ? undefined : said // see mayBeFalseNegative
       })
     let answer = await this.#ask(request)
     if (answer === SHORT) return failure(call, OVERLOADED)
-    // A master that is away now will be back, so the replica's error is not final.
+    // A master that is down now is expected to return, so the replica's error is not final.
     const isPassing = () => this.#parts.links.members('master').length > 0 && isFinalError(item.otherwise)
     if (answer === undefined && (isUnknowable(call.method) || nonceWishOf(request) || isPassing()))
       return failure(call, NO_MASTER)
     const isHeld = request.held === true || request.isAtReplica === true
-    // A development client may have gone back to a block before the served head.
+    // A dev node may have reverted to a block before the served head.
     if (answer?.isElsewhere && isHeld && this.#parts.lastWord.isWanted(call)) answer = await this.#ask(call)
-    // If no client has a block that the replica has, a client will get it, or the replica will learn the
-    // state.
+    // If no execution client has a block that the replica has, the gap is temporary: a client will import the
+    // block, or the replica will fetch the state.
     if (
       answer === undefined ||
       answer.isUnknown ||
@@ -202,19 +203,22 @@ export class Run {
     return this.#forward(withNonce(JSON.parse(nonce.json) as string))
   }
 
-  /** All answers of a batch stay in memory until its last one has come. */
+  /**
+   * Forwards a call within the batch's size limit. All responses of a batch stay in memory until the last one
+   * arrives.
+   */
   async #forward(call: ToForward): Promise<Forwarded | undefined> {
     if (this.#forwardedBytes > FORWARDED_BYTES_MAX) return TOO_LARGE
     const { forward, isShort } = this.#parts
     if (isShort()) return SHORT
     const answer = await forward.ask(call, this.#limits)
-    // An answer that was dropped for memory must not look as if no client had it.
+    // A response that was dropped under memory pressure must not look as if no execution client had it.
     if (isShort(answer?.json.length) && answer === undefined) return SHORT
     this.#forwardedBytes += answer?.json.length ?? 0
     return this.#forwardedBytes > FORWARDED_BYTES_MAX ? TOO_LARGE : answer
   }
 
-  /** The answer that a replica would give, at the head of the rest of the body. */
+  /** Serves a call in the gateway as a replica would, at the same head as the rest of the body. */
   async #ownAnswer(call: Call): Promise<Settled> {
     const refused = refusalOfOwn(this.#parts, call, this.#limits)
     if (refused !== undefined) return refused
@@ -231,7 +235,10 @@ export class Run {
     return failure(call, served !== undefined && served.head.number < minBlock ? BELOW_MIN : NO_REPLICA)
   }
 
-  /** The head of the replica's answers, if there are any. A body that has waited for those does not wait again. */
+  /**
+   * Returns the head of the replica's responses, if there are any. A body that has already waited for those
+   * does not wait again.
+   */
   #headOfBody(): Promise<HeadContext | undefined> {
     const { router } = this.#parts
     this.#head ??=
@@ -247,21 +254,27 @@ function isFinalError(response: string): boolean {
   return error !== undefined && error.code !== CODE.limit
 }
 
-/** With `data`, the same code names a smaller range, and a retry would not help. */
+/**
+ * Returns true for a retryable error. With `data`, the same code suggests a smaller range, and a retry would
+ * not help.
+ */
 function asksToRetry(response: string): boolean {
   const { error } = JSON.parse(response) as { readonly error?: RpcError }
   return error?.code === CODE.limit && error.data === undefined
 }
 
-/** Counts a call that the gateway answers itself. Undefined if the call is valid. */
+/**
+ * Counts and validates a call that the gateway serves itself. Returns its error response, or undefined if it
+ * is valid.
+ */
 export function refusalOfOwn({ metrics }: Parts, call: Call, { asker }: Limits): Settled | undefined {
   metrics.localCalls.add(1, LOCAL_CALL_LABELS[call.method] as { method: string })
-  asker.explain?.(`the gateway knows ${call.method} itself`)
+  asker.explain?.(`the gateway served ${call.method} itself`)
   const refused = refusalOfAny(call.params)
   return refused && failure(call, refused)
 }
 
-/** These methods take no parameters. */
+/** Returns the error for a method that takes no parameters, if any were passed. */
 function refusalOfAny(params: unknown): RpcError | undefined {
   try {
     readParams(params)

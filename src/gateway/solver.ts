@@ -1,8 +1,10 @@
 /**
- * Answers one body of JSON-RPC. Calls for replicas travel as one sub-body, bound to one served head. Calls for
- * masters go to them one by one, and the gateway answers a few itself. The answers are joined in the order of
- * the calls. A batch is read at one block (P8), ids come back as they were written, and an unknown object is
- * never called absent (P4).
+ * JSON-RPC dispatcher: splits a body by the role that serves each call, and merges the responses in call
+ * order. Calls for replicas are sent as one sub-batch that is bound to one served head, calls for masters are
+ * forwarded one by one, and the gateway serves a few itself.
+ *
+ * A batch is read at one block (P8 in docs/promises.md), ids are returned exactly as written, and an object
+ * whose existence is unknown is never reported as absent (P4).
  */
 import { bodyOf } from '#rpc/subscriptions/answer-texts.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -19,19 +21,19 @@ import { FORWARD_CONCURRENCY } from './limits.ts'
 export interface Solution {
   readonly batch: boolean
   readonly jsons: readonly ResponseText[]
-  /** Every call failed with an error that clients should retry. */
+  /** True if every call failed with an error that callers should retry. */
   readonly retryLater: boolean
   readonly forwarded: Run['forwarded']
   readonly head?: HeadContext | undefined
   readonly verifiedNumber?: number | undefined
-  /** Releases the memory of the responses. Call it when they have been read. */
+  /** Releases the buffers of the responses. Call it after they have been read. */
   readonly free?: (() => void) | undefined
-  /** Call it when the system has taken them for the user, and only then. */
+  /** Call it after the responses were written to the caller's connection, and only then. */
   readonly sent?: (() => void) | undefined
 }
 
 export interface Solver {
-  /** A string is the response to a body without calls. */
+  /** Serves one body. A string result is the response to a body without valid calls. */
   solve(asked: Glance | Calls, limits: Limits): Solution | string | Promise<Solution | string>
 }
 
@@ -42,7 +44,7 @@ export function createSolver(parts: Parts): Solver {
         return solveOwn(parts, asked, limits) ?? solveCalls(parts, asked, { limits })
       if (parts.lastWord.isWanted()) return solveRead(parts, asked, { limits })
       const finish = (routed: Routed): Solution | string | Promise<Solution> => {
-        // An answer without a block belongs to a body without calls.
+        // A response without a block means that the body had no calls.
         const isRead = routed.kind === 'answer' && routed.answer.block !== undefined
         const passed = isRead ? passOn(asked, routed) : undefined
         return passed ?? solveRead(parts, asked, { limits, early: routed })
@@ -53,7 +55,10 @@ export function createSolver(parts: Parts): Solver {
   }
 }
 
-/** Answers a single `eth_blockNumber`, which clients poll, if it need not wait for a head. */
+/**
+ * Fast path for a single `eth_blockNumber`, which callers poll. Applies only if a head is available without
+ * waiting.
+ */
 function solveOwn(parts: Parts, { batch, items: [call] }: Calls, limits: Limits): Solution | undefined {
   if (batch || call === undefined || isSettled(call) || call.method !== 'eth_blockNumber') return undefined
   const head = parts.links.identity() && parts.router.boundNow(limits)
@@ -71,7 +76,7 @@ function solveRead(parts: Parts, { body }: Glance, how: How): Promise<Solution> 
 
 interface How {
   readonly limits: Limits
-  /** The outcome, if the whole body was sent to a replica already. */
+  /** The routing result, if the whole body was already sent to a replica. */
   readonly early?: Routed
 }
 
@@ -82,7 +87,7 @@ async function solveCalls(parts: Parts, calls: Calls, { limits, early }: How): P
   if (toReplicas.length === 0)
     return await solveInParts(parts, calls, { limits, bound: undefined, toReplicas })
   const isConfirmed = toReplicas.some(parts.lastWord.isWanted)
-  // As `minBlock`, it also frees the body from an older head that its burst was bound to.
+  // Used as `minBlock`, this also releases the body from an older head that its burst was bound to.
   const newest = isConfirmed ? await parts.lastWord.caughtUp(toReplicas, limits) : 0
   const how = asking(
     newest > limits.minBlock ? { ...limits, minBlock: newest } : limits,
@@ -111,7 +116,7 @@ function asking({ minBlock, untilMs, asker }: Limits, repeatable: boolean, needs
   return { minBlock, untilMs, asker, repeatable, needs }
 }
 
-/** The replica's answers, if all of them can be passed on unchanged. */
+/** Returns the replica's responses if all of them can be passed through unchanged, otherwise undefined. */
 function passOn(
   { batch, count }: Pick<Glance | Calls, 'batch' | 'count'>,
   routed: Routed,
@@ -137,7 +142,7 @@ function passOn(
   }
 }
 
-/** Sends each call to the role that answers it, and joins the answers. */
+/** Sends each call to the role that serves it, and merges the responses. */
 async function solveInParts(
   parts: Parts,
   calls: Calls,

@@ -21,13 +21,13 @@ import { block, headAt, SECRET, startStubReplica } from './testing/stub-replica.
 
 const MASTERS = ['master-0:1', 'master-1:1'] as const
 const BLOCK_MS = 500
-/** Blocks between which one master is in trouble. */
+/** The block range during which one master is faulty. */
 const TROUBLE_FROM = 8
 const TROUBLE_TO = 28
 
 /**
- * A gateway in front of a stub replica and two production links of masters, whose clients build the blocks of
- * one chain in turns.
+ * Starts a gateway in front of a stub replica and two production master links, whose execution clients take
+ * turns building the blocks of one chain.
  */
 async function rig() {
   const clock = createVirtualClock()
@@ -60,7 +60,7 @@ async function rig() {
       readonly error?: { readonly code: number; readonly message: string }
     }
   }
-  /** Its builder is at the head and works. */
+  /** Builds the next block at an execution client that is healthy and at the head. */
   const buildBlock = (able: readonly PoolClient[]): void => {
     chain.build((able[chain.number % able.length] as PoolClient).pool)
     replica.apply(headAt(chain.number - 100, block(chain.number)))
@@ -79,7 +79,7 @@ async function rig() {
         ...{ clientNumber, behind: chain.number - clientNumber, leader: undefined, conditions: [] },
       }
     }
-    // The follower does the same.
+    // Poll as the master's follower does.
     scope.spawn('poll', async (signal) => {
       for (;;) {
         await client.ask('eth_getTransactionCount', []).catch(() => {}) // it timed out
@@ -98,7 +98,10 @@ async function rig() {
   }
 }
 
-/** A replica's answers: receipts and nonces of its blocks; `pending` is for masters. */
+/**
+ * Responds as a replica would, with the receipts and nonces of its blocks. Reads of `pending` are left to
+ * masters.
+ */
 function answerAt(chain: PoolChain, text: string, head: HeadContext) {
   const parsed = JSON.parse(text) as Asked | readonly Asked[]
   const calls = Array.isArray(parsed) ? (parsed as readonly Asked[]) : [parsed as Asked]
@@ -144,7 +147,7 @@ const TROUBLES: Readonly<Record<string, Trouble>> = {
 }
 
 for (const [name, trouble] of Object.entries(TROUBLES))
-  test(`of 1,000 transactions none is lost while a master ${name}, and reads of pending stay fast`, async () => {
+  test(`the gateway loses none of 1,000 transactions while a master ${name}, and reads of pending stay fast`, async () => {
     const { clock, transport, scope, chain, clients, call, buildBlock } = await rig()
     const sent: string[] = []
     const readMs: number[] = []

@@ -14,7 +14,7 @@ import { holdStateSlot } from '#gossip/tasks/state-slot.ts'
 
 installCommittedCore()
 
-/** All verdicts of the judges about the targets, each once. */
+/** Returns the distinct health values that the observers report for the targets. */
 function verdicts(judges: readonly Started[], targets: readonly Started[]): string {
   const all = judges.flatMap(({ member }) =>
     targets.map(
@@ -26,7 +26,7 @@ function verdicts(judges: readonly Started[], targets: readonly Started[]): stri
 
 const neighboursOf = ({ member }: Started): readonly string[] => member.work.overlay.node.peers.active
 
-/** A peer with the secret that does only what the test says. */
+/** Creates a scripted peer that knows the secret and sends only what the test specifies. */
 function puppetIn({ clock, network, random }: ReturnType<typeof createHerd>) {
   const lost: string[] = []
   const parts = {
@@ -39,7 +39,7 @@ function puppetIn({ clock, network, random }: ReturnType<typeof createHerd>) {
   return { lost, links: new Links({ name: 'unix:puppet', secret: undefined }, parts) }
 }
 
-test('two members that dial each other at once keep one connection', async () => {
+test('two members that dial each other simultaneously keep one connection', async () => {
   const { clock, start } = createHerd()
   const both = [await start(0, { contacts: ['unix:m1'] }), await start(1)]
   const counts = () => both.map(({ member }) => member.links.count)
@@ -50,7 +50,7 @@ test('two members that dial each other at once keep one connection', async () =>
   assert.deepEqual(both.map(neighboursOf), [['unix:m1'], ['unix:m0']])
 })
 
-test('a silent neighbour is dropped within a second, and a malformed frame ends a connection', async () => {
+test('an unresponsive neighbour is dropped within a second, and a malformed frame closes its connection', async () => {
   const herd = createHerd()
   const host = await herd.start(0)
   const { links, lost } = puppetIn(herd)
@@ -64,7 +64,7 @@ test('a silent neighbour is dropped within a second, and a malformed frame ends 
   assert.equal(lost.length, 2)
 })
 
-test('a peer that does not read gets no more frames, and loses its connection', () => {
+test('a peer that does not read stops receiving frames and is disconnected', () => {
   const { links, lost } = puppetIn(createHerd())
   let queued = 0
   const clogged = {
@@ -80,7 +80,7 @@ test('a peer that does not read gets no more frames, and loses its connection', 
   assert.deepEqual([queued, lost, links.count], [9 << 20, ['unix:slow'], 0])
 })
 
-test('members behind a partition fail within three seconds, and both sides become one overlay after it', async () => {
+test('partitioned members are marked failing within three seconds, and both sides merge when the partition heals', async () => {
   const { clock, gather, split } = createHerd()
   const all = await gather(18)
   assert.equal(verdicts(all, all), 'alive')
@@ -93,7 +93,7 @@ test('members behind a partition fail within three seconds, and both sides becom
   assert.equal(verdicts(all, all), 'alive')
 })
 
-test('one liar evicts no member; three reporters do, until the member is heard again; gateways keep it all the time', async () => {
+test('three failure votes mark a member failing until it reports again, one does not, and the directory keeps it throughout', async () => {
   const { clock, gather } = createHerd()
   const [target, ...others] = await gather(4)
   for (let i = 0; i < 5; i++) {
@@ -109,7 +109,7 @@ test('one liar evicts no member; three reporters do, until the member is heard a
   assert.equal(verdicts(others, [target]), 'alive')
 })
 
-test('void votes stay void when later news of the voters arrives late', async () => {
+test('voided votes stay void when later facts from the voters arrive with a delay', async () => {
   const { clock, gather } = createHerd()
   const [target, judge, ...voters] = await gather(5)
   await clock.advance(3_000)
@@ -118,7 +118,7 @@ test('void votes stay void when later news of the voters arrives late', async ()
   assert.equal(verdicts([judge], [target]), 'failing')
   await clock.advance(6_000)
   assert.equal(verdicts([judge], [target]), 'alive')
-  // A broadcast keeps the uptime with which it left, however long it takes.
+  // A broadcast carries the uptime at which it was sent, however long it is delayed.
   const news = voters.map(({ member: { knowledge } }) =>
     knowledge.tell('votes', knowledge.own.facts.votes?.value ?? []),
   )
@@ -127,7 +127,7 @@ test('void votes stay void when later news of the voters arrives late', async ()
   assert.equal(verdicts([judge], [target]), 'alive')
 })
 
-test('a member that leaves is out of the directory at once, and is back with a clock that is an hour behind', async () => {
+test('a member that leaves is removed from the directory immediately, and can rejoin with a clock one hour behind', async () => {
   const { clock, gather, start } = createHerd()
   const [first, leaver, third] = await gather(3)
   leaver.member.leave()
@@ -139,7 +139,7 @@ test('a member that leaves is out of the directory at once, and is back with a c
   assert.equal(verdicts([first, third], [again]), 'alive')
 })
 
-test('a member that was away for an hour is forgotten, forgets no other, and is level after one copy', async () => {
+test('a member that was offline for an hour is forgotten, forgets no other member, and catches up with one full sync', async () => {
   const { clock, gather, split, start } = createHerd()
   const [first, away, third] = await gather(3)
   first.member.set('forget-seconds', '60')
@@ -158,7 +158,7 @@ test('a member that was away for an hour is forgotten, forgets no other, and is 
   assert.equal(away.count('full_syncs_total'), copies + 1)
 })
 
-test('a partition heals that lasted until both sides forgot each other, although the contact is gone', async () => {
+test('a partition heals after both sides have forgotten each other, even if the contact is down', async () => {
   const { clock, gather, split } = createHerd()
   const [contact, ...all] = await gather(5)
   contact.member.set('forget-seconds', '60')
@@ -172,13 +172,13 @@ test('a partition heals that lasted until both sides forgot each other, although
   assert.equal(verdicts(all, all), 'alive')
 })
 
-test('a member refutes a leave that it never told, and a setting from the far future is not taken', async () => {
+test('a member refutes a forged leave, and ignores a setting with a timestamp far in the future', async () => {
   const { clock, gather } = createHerd()
   const [judge, victim] = await gather(3)
   const { own } = victim.member.knowledge
   judge.member.knowledge.learn({
     entries: [
-      { ...own, upMs: 1e12, facts: { card: { version: 1e12, value: { ...own.card, hasLeft: true } } } },
+      { ...own, upMs: 1e12, facts: { record: { version: 1e12, value: { ...own.card, hasLeft: true } } } },
     ],
     settings: [{ name: 'avoid', value: 'r1', stamp: Number.MAX_SAFE_INTEGER }],
   })
@@ -187,7 +187,7 @@ test('a member refutes a leave that it never told, and a setting from the far fu
   assert.ok(directoryIn(judge.member.knowledge).replica.includes('unix:link1'))
 })
 
-test('a replica that only starts takes no other from the directory: neither an avoided one, nor its double', async () => {
+test('a starting replica displaces neither an avoided replica nor its duplicate from the directory', async () => {
   const { clock, gather, start } = createHerd()
   const [judge, real, third] = await gather(3)
   const listed = () => directoryIn(judge.member.knowledge).replica.length
@@ -202,7 +202,7 @@ test('a replica that only starts takes no other from the directory: neither an a
   assert.equal(listed(), 3)
 })
 
-test('a member of another cluster is refused by name, also by one that only heard of its own', async () => {
+test('a member of another cluster is rejected, also by a member that learned its cluster name through gossip', async () => {
   const { clock, start } = createHerd()
   const host = await start(0)
   await start(1, { card: { name: 'm1', role: 'master', cluster: 'ours' } })
@@ -214,7 +214,7 @@ test('a member of another cluster is refused by name, also by one that only hear
   assert.equal(verdicts([host], [foreign]), 'unknown')
 })
 
-test("an operator's setting reaches all, also a later member, and a wrong one is refused", async () => {
+test('a soft setting reaches all members, including later ones, and an invalid value is rejected', async () => {
   const { clock, gather, start, network: transport, random } = createHerd()
   await gather(3)
   const set = async (name: string, value: string) => {
@@ -227,10 +227,10 @@ test("an operator's setting reaches all, also a later member, and a wrong one is
   assert.deepEqual(directoryIn(knowledge).replica, ['unix:link1', 'unix:link3'])
   await set('avoid', 'r0,r1,r2,r3')
   assert.equal(directoryIn(knowledge).replica.length, 4)
-  await assert.rejects(set('votes', '1'), /votes is a whole number from 2 to 16/)
+  await assert.rejects(set('votes', '1'), /votes must be an integer from 2 to 16/)
 })
 
-test('many givers of one snapshot hide neither another generation nor the replica with a copy', async () => {
+test('many servers of one snapshot hide neither another generation nor a replica with synced state', async () => {
   const { clock, gather } = createHerd()
   const all = await gather(12)
   for (const [n, { member }] of all.entries()) {
@@ -247,7 +247,7 @@ test('many givers of one snapshot hide neither another generation nor the replic
   assert.equal(stateGivers(knowledge)[0]?.card.name, 'r11')
 })
 
-test('a query whose broadcast is lost misses no living holder, and its sum states what the silent may add', async () => {
+test('a query whose broadcast is lost finds every live holder, and its error bound covers unresponsive members', async () => {
   const { clock, gather, split } = createHerd()
   const all = await gather(9)
   const { member } = all[0]
@@ -271,7 +271,7 @@ test('a query whose broadcast is lost misses no living holder, and its sum state
   assert.deepEqual(aggregate(known, answers, 'head')?.max, { value: 5, error: 3 })
 })
 
-test('trends of all members add up everywhere, within their errors', async () => {
+test('every member sums the trends of all members within the error bounds', async () => {
   const { clock, gather } = createHerd()
   const all = await gather(8)
   for (const [n, { member }] of all.entries()) {
@@ -289,7 +289,7 @@ test('trends of all members add up everywhere, within their errors', async () =>
   }
 })
 
-test('a genesis with another hash is not taken', async () => {
+test('fetchGenesis rejects a genesis file with the wrong hash', async () => {
   const { clock, gather } = createHerd()
   const [taker, liar, honest] = await gather(3)
   const text = '{"é😀"}\n'.repeat(20_000)
@@ -304,7 +304,7 @@ test('a genesis with another hash is not taken', async () => {
   assert.equal(await fetched(), text)
 })
 
-test('of six replicas four take state from one giver at once, and the others when those are done', async () => {
+test('four of six replicas sync state from one server concurrently, and the others follow when those finish', async () => {
   const { clock, gather } = createHerd()
   const [giver, ...takers] = await gather(7)
   const [taking, done] = [new Set<string>(), new Set<string>()]
@@ -324,7 +324,7 @@ test('of six replicas four take state from one giver at once, and the others whe
   )
 })
 
-test('facts beyond the limit of bytes are refused with one line in the log', async () => {
+test('facts beyond the byte limit are rejected with a single log line', async () => {
   const { member, errors } = await createHerd().start(0)
   const card = {
     version: 1,
@@ -335,18 +335,18 @@ test('facts beyond the limit of bytes are refused with one line in the log', asy
       owner: `a:${n}`,
       incarnation: 1,
       upMs: 1,
-      facts: { card },
+      facts: { record: card },
     })),
   })
   assert.ok(member.knowledge.table.bytes <= 4 << 20)
   assert.match(errors.join('\n'), /^.*member\/full.*$/)
 })
 
-test('in a full table a new member takes the place of one that has left, and of no other', async () => {
+test('a full table evicts a member that has left, and no other, to admit a new member', async () => {
   const { knowledge } = (await createHerd().start(0)).member
   const entries = Array.from({ length: 2_049 }, (_, n) => {
     const value = { name: `r${n}`, role: 'replica', hasLeft: n === 7 || undefined }
-    return { owner: `a:${n}`, incarnation: 1, upMs: 5_000 - n, facts: { card: { version: 1, value } } }
+    return { owner: `a:${n}`, incarnation: 1, upMs: 5_000 - n, facts: { record: { version: 1, value } } }
   })
   knowledge.learn({ entries })
   assert.equal(knowledge.others('left').length, 1)
@@ -357,11 +357,11 @@ test('in a full table a new member takes the place of one that has left, and of 
   )
 })
 
-test('in a full table a new member takes the place of an earlier life of another', async () => {
+test('a full table evicts the earlier incarnation of a restarted member to admit a new member', async () => {
   const { knowledge } = (await createHerd().start(0)).member
   const entries = Array.from({ length: 2_048 }, (_, n) => {
     const value = { name: n < 2 ? 'restarted' : `r${n}`, role: 'replica', hasLeft: n === 0 || undefined }
-    return { owner: `a:${n}`, incarnation: 1, upMs: 5_000 - 2 * n, facts: { card: { version: 1, value } } }
+    return { owner: `a:${n}`, incarnation: 1, upMs: 5_000 - 2 * n, facts: { record: { version: 1, value } } }
   })
   knowledge.learn({ entries })
   assert.equal(knowledge.others('left').length, 0)
@@ -372,11 +372,11 @@ test('in a full table a new member takes the place of an earlier life of another
   )
 })
 
-test('hostile frames throw nothing outside the decoder, and fill tables no further than their limits', async () => {
+test('fuzzed frames throw only in the decoder and grow no table beyond its limit', async () => {
   assert.equal((await attack(40_000, 1))['payloads'], 1_024)
 })
 
-test('two living replicas with one id both warn, and the successor of a killed one does not', async () => {
+test('two running replicas with the same id both warn, but the successor of a killed replica does not', async () => {
   const herd = createHerd()
   const [, living, killed] = await herd.gather(4)
   herd.split([killed])

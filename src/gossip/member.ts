@@ -1,7 +1,10 @@
 /**
- * A process as a member of the overlay (docs/gossip.md). It knows one address at its start, and learns who else is
- * there, what they serve and who fails. `net` has the links and broadcasts, `facts` what is known, and `work` the
- * conversations that keep it true. All of it may be stale, so nothing that must be agreed travels here.
+ * A gossip member: the entry point through which a process joins the cluster's gossip network
+ * (docs/gossip.md).
+ *
+ * A member starts with one known address and learns which other members exist, what they serve and which are
+ * failing. `net/` handles connections and broadcasts, `membership/` holds the known facts, and `tasks/` keeps
+ * them current. Any of this data may be stale, so nothing that needs consensus is sent through gossip.
  */
 import { listenAtDoor } from '#net/listen.ts'
 import { Fault } from '#lib/fault.ts'
@@ -32,12 +35,12 @@ import { Witness } from '#gossip/tasks/witness.ts'
 const PULSE_EVERY_MS = 5_000
 
 export interface MemberSettings {
-  /** Other members dial this address, with the real port in place of 0. */
+  /** The listen address. Other members dial it, with the assigned port in place of 0. */
   readonly listen: string
   readonly contacts: readonly string[]
   readonly secret: string | undefined
   readonly card: Card
-  /** The numbers of this process as they are now. */
+  /** Returns the current health report of this process. */
   readonly pulse?: (() => Pulse) | undefined
 }
 
@@ -50,8 +53,10 @@ export interface MemberParts {
 }
 
 /**
- * Resolves when the member listens. It joins in the background, and leaves when the scope closes.
- * @throws Fault door/open, net/port-in-use, net/refused, member/malformed
+ * Starts a gossip member and resolves once it is listening. It joins in the background, and leaves when
+ * `scope` closes.
+ *
+ * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed, member/malformed
  */
 export async function startMember(
   settings: MemberSettings,
@@ -75,10 +80,14 @@ export async function startMember(
   house.name = parseGossip(addressSchema, listener.address)
   member = new Member({ ...settings, listen: house.name }, parts)
   scope.defer(() => member.leave())
-  parts.log.info('a member of the overlay', { overlay: house.name })
+  parts.log.info('gossip listener started', { address: house.name })
   return member
 }
 
+/**
+ * Connects the gossip driver, the membership view and the background tasks of one process. Create it with
+ * `startMember`.
+ */
 export class Member {
   readonly knowledge: Knowledge
   readonly links: Links
@@ -90,7 +99,7 @@ export class Member {
   readonly #contacts: readonly string[]
   readonly #pulse: () => Pulse
   readonly #watchers: (() => void)[] = []
-  /** The last refusal of each contact. */
+  /** The last rejection from each contact. */
   readonly #refusals = new Map<unknown, Fault>()
   readonly #twin: Trouble
   #shown: readonly Known[] = []
@@ -115,8 +124,8 @@ export class Member {
     this.#contacts = contacts.filter((contact) => contact !== self)
     this.#pulse = pulse
     this.#twin = logTrouble(parts.log, {
-      says: 'another member has the same --id: give each its own',
-      over: 'no other member has the same --id any more',
+      says: 'another member has the same --id: give each member a unique id',
+      over: 'duplicate --id resolved',
     })
     this.links = new Links(own, {
       ...{ ...parts, isAwaited },
@@ -148,30 +157,30 @@ export class Member {
     this.#timer = parts.clock.after(0, () => this.#tick())
   }
 
-  /** True while it knows about as much as its neighbours. */
+  /** Returns true while this member's view is about as current as its neighbours' views. */
   isLevel(): boolean {
     return this.#antiEntropy.isLevel()
   }
 
-  /** Present if every contact has refused this member, so that waiting will not help. */
+  /** Returns the error if every contact has rejected this member, in which case retrying will not help. */
   refusal(): Fault | undefined {
     return this.#refusals.size < this.#contacts.length || this.isLevel()
       ? undefined
       : [...this.#refusals.values()][0]
   }
 
-  /** Calls back now, within a tick of urgent news, and about once a second. */
+  /** Calls `listener` immediately, within one tick of an urgent change, and about once a second. */
   watch(look: () => void): void {
     this.#watchers.push(look)
     look()
   }
 
-  /** Changes this member's card. @throws Fault member/malformed */
+  /** Updates this member's record and broadcasts it if it has changed. @throws Fault member/malformed */
   announce(change: Partial<Card>): void {
     const { card } = this.knowledge.own
     const next = parseGossip(memberRecordSchema, { ...card, ...change })
     if (JSON.stringify(next) !== JSON.stringify(card))
-      this.work.overlay.broadcast({ kind: 'entry', entry: this.knowledge.tell('card', next) })
+      this.work.overlay.broadcast({ kind: 'entry', entry: this.knowledge.tell('record', next) })
   }
 
   offerGenesis(text: string): void {
@@ -179,18 +188,18 @@ export class Member {
     this.announce({ genesis: genesisHashOf(text) })
   }
 
-  /** Changes a soft setting everywhere. @throws Fault member/setting */
+  /** Changes a soft setting on all members. @throws Fault member/setting */
   set(name: string, value: string): void {
     const setting = this.knowledge.settings.draft(name, value, this.work.clock.wallMs())
     this.work.overlay.broadcast({ kind: 'setting', setting })
   }
 
-  /** @throws Fault member/busy */
+  /** Requests a current health report from all members. @throws Fault member/busy */
   query(timeoutMs: number): Promise<Answers> {
     return this.#queries.query(timeoutMs)
   }
 
-  /** A frame that the decoder has passed. It never throws. */
+  /** Handles a decoded frame from a peer. It never throws. */
   take(peer: string, frame: Frame): void {
     this.work.overlay.heard(peer)
     switch (frame.kind) {
@@ -212,9 +221,10 @@ export class Member {
 
   leave(): void {
     const { overlay, send } = this.work
-    const entry = this.knowledge.tell('card', { ...this.knowledge.own.card, hasLeft: true })
+    const entry = this.knowledge.tell('record', { ...this.knowledge.own.card, hasLeft: true })
     overlay.broadcast({ kind: 'entry', entry })
-    // Lazy neighbours cannot graft from a process that has ended.
+    // Lazy neighbours cannot graft from a process that has exited, so send the entry to all neighbours
+    // directly.
     for (const peer of overlay.node.peers.active)
       send(peer, { kind: 'delta', entries: [entry], settings: [], wanted: [] })
     this.#timer.cancel()
@@ -224,8 +234,8 @@ export class Member {
   #tick(): void {
     const { knowledge, overlay, clock, metrics } = this.work
     this.#timer = clock.after(TICK_MS, () => this.#tick())
-    const { pulse } = knowledge.own.facts
-    if (pulse === undefined || knowledge.upMs() - pulse.version >= PULSE_EVERY_MS) this.#tellPulse()
+    const { report } = knowledge.own.facts
+    if (report === undefined || knowledge.upMs() - report.version >= PULSE_EVERY_MS) this.#tellPulse()
     for (const part of [this.links, overlay, this.#antiEntropy, this.witness]) part.tick()
     if (knowledge.own.card.cluster !== knowledge.cluster) this.announce({ cluster: knowledge.cluster })
     if (knowledge.members() === this.#shown) return
@@ -235,21 +245,24 @@ export class Member {
       metrics.members.set(this.#shown.filter((one) => one.health === health).length, { health })
     const twin = twinOf(knowledge.own, knowledge.others('alive'))
     if (twin === undefined) this.#twin.over()
-    else this.#twin.met({ id: twin.card.name, overlay: twin.owner })
+    else this.#twin.met({ id: twin.card.name, address: twin.owner })
     for (const look of this.#watchers) look()
   }
 
-  /** The pulse of a member with votes against it is urgent, because it voids them. */
+  /**
+   * Updates this member's health report. If the member is marked failing, it broadcasts the report, which
+   * voids the votes.
+   */
   #tellPulse(): void {
     const { knowledge, overlay } = this.work
     const isAccused = this.#shown.some(
       ({ owner, health }) => owner === knowledge.self && health === 'failing',
     )
-    const entry = knowledge.tell('pulse', this.#pulse())
+    const entry = knowledge.tell('report', this.#pulse())
     if (isAccused) overlay.broadcast({ kind: 'entry', entry })
   }
 
-  /** One of the given contacts, and one of the members that were seen. */
+  /** Picks addresses to join through: one configured contact and one known member, both at random. */
   #waysIn(): string[] {
     const { knowledge, random } = this.work
     const owners = (health: Known['health']): string[] => knowledge.others(health).map(({ owner }) => owner)
@@ -257,11 +270,11 @@ export class Member {
     return [this.#contacts, seen].flatMap((all) => all[Math.floor(random.unit() * all.length)] ?? [])
   }
 
-  /** A member that had no neighbour announces itself to all. */
+  /** Broadcasts this member's facts when it gains its first neighbour. */
   #onNeighbour(): void {
     const { knowledge, overlay, clock } = this.work
     if (overlay.node.peers.active.length > 1) return
-    knowledge.tell('card', knowledge.own.card)
+    knowledge.tell('record', knowledge.own.card)
     for (const entry of knowledge.table.lackedBy([[knowledge.self, []]], 'named', clock.nowMs()))
       overlay.broadcast({ kind: 'entry', entry })
     this.#antiEntropy.hurry()
@@ -276,7 +289,7 @@ export class Member {
     const { address } = fault.detail
     if (!this.#contacts.includes(String(address)) || this.#refusals.get(address)?.code === fault.code) return
     this.#refusals.set(address, fault)
-    this.work.log.error('the overlay cannot be joined there', { code: fault.code, error: fault.message })
+    this.work.log.error('gossip contact rejected the join', { code: fault.code, error: fault.message })
   }
 
   #onNews(news: News): void {
@@ -304,10 +317,10 @@ export class Member {
       case 'genesis':
         return giveGenesis({ ...request, peer }, this.#genesis, this.work)
       case 'stateSlot':
-        return request.wish === 'hold'
+        return request.action === 'hold'
           ? admitted.admit('state', 'sync', peer)
           : admitted.release('state', peer)
-      case 'pulse':
+      case 'report':
         return this.#pulse()
       case 'query':
         return this.query(request.timeoutMs).then((answers) => ({ answers: [...answers] }))

@@ -1,4 +1,7 @@
-/** An operator's look at the overlay through one member: a query to all, and a copy of what that member knows. */
+/**
+ * Inspects the gossip network for an operator, without joining it: connects to one member, queries all
+ * members through it, and fetches its membership table.
+ */
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Result } from '#gossip/codec/frames.ts'
@@ -15,7 +18,7 @@ export interface Visit {
   readonly join: readonly string[]
   readonly secret: string | undefined
   readonly timeoutMs: number
-  /** Asks for the holders of the whole state, and of snapshots, above this block. */
+  /** Reports only members that have the full state or a snapshot above this block. */
   readonly above?: number | undefined
   readonly generation?: number | undefined
   readonly set?: { readonly name: string; readonly value: string } | undefined
@@ -23,7 +26,12 @@ export interface Visit {
 
 export type Report = ReturnType<typeof reportOf>
 
-/** @throws Fault member/refused, member/malformed, door/*, net/* */
+/**
+ * Connects to the first reachable address in `options.join`, applies `options.set` if present, and returns a
+ * report on all members.
+ *
+ * @throws Fault member/rejected, member/malformed, handshake/*, net/*
+ */
 export async function visit(
   wish: Visit,
   parts: Pick<MemberParts, 'transport' | 'clock' | 'random'>,
@@ -62,7 +70,7 @@ function reportOf(copy: Result<'copy'>, answers: Answers, { above = -1, generati
   const replicas = known.filter(({ card }) => card.role === 'replica')
   return {
     members: known.map(({ owner, card, facts, health, heardMs, reporters }) => ({
-      ...{ ...card, ...(answers.get(owner) ?? facts.pulse?.value) },
+      ...{ ...card, ...(answers.get(owner) ?? facts.report?.value) },
       ...{ overlay: owner, health, votesAgainst: reporters.size, hasAnswered: answers.has(owner) },
       silentSeconds: answers.has(owner) ? 0 : Math.round(-heardMs / 1_000),
     })),

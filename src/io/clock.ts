@@ -1,10 +1,10 @@
-/** Time as the roles see it: real in production, virtual in the simulation. */
+/** The source of time and timers: the system clock in production, a virtual clock in the simulation. */
 export interface Clock {
-  /** Wall clock, milliseconds since 1970; may jump. */
+  /** Wall-clock time in milliseconds since the Unix epoch. It may jump. */
   wallMs(): number
-  /** Monotonic milliseconds from an arbitrary origin, with fractions. */
+  /** Monotonic time in fractional milliseconds from an arbitrary origin. */
   nowMs(): number
-  /** Runs `fire` once after `delayMs`. */
+  /** Runs `callback` once after `delayMs`. */
   after(delayMs: number, fire: () => void): Timer
   /** Resolves after `delayMs`; rejects with the signal's reason when it is aborted first. */
   sleep(delayMs: number, signal?: AbortSignal): Promise<void>

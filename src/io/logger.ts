@@ -1,10 +1,15 @@
-/** A constant message and fields. error: someone must act; warn: degraded but healing; info: rare lifecycle; debug: per message. */
+/**
+ * Structured logging. Each line is a constant message plus fields.
+ *
+ * Levels: `error` needs an operator, `warn` is degraded but self-healing, `info` is for rare lifecycle
+ * events, and `debug` is for per-message detail.
+ */
 export interface Logger {
   error(message: string, fields?: Fields): void
   warn(message: string, fields?: Fields): void
   info(message: string, fields?: Fields): void
   debug(message: string, fields?: Fields): void
-  /** A logger whose lines all carry these fields. */
+  /** Returns a child logger that adds these fields to every line. */
   with(fields: Fields): Logger
 }
 
@@ -12,14 +17,17 @@ export type Fields = Readonly<
   Record<string, string | number | boolean | bigint | undefined | readonly string[]>
 >
 
-/** A problem that recurs until it is resolved. */
+/** Logs a recurring problem without flooding the log. */
 export interface Trouble {
+  /** Reports one occurrence of the problem. */
   met(fields: Fields): void
+  /** Reports that the problem is over. Does nothing if none was reported. */
   over(): void
 }
 
 /**
- * Logs a warning when the problem first occurs, and a line when it ends. Repeats are logged at debug level.
+ * Creates a log for a recurring problem. The first occurrence is logged as a warning, repeats at debug level,
+ * and the recovery at info level.
  */
 export function logTrouble(log: Logger, lines: { readonly says: string; readonly over: string }): Trouble {
   let isMet = false
@@ -35,7 +43,7 @@ export function logTrouble(log: Logger, lines: { readonly says: string; readonly
   }
 }
 
-/** For tests: nothing is written. */
+/** A logger that discards everything, for tests. */
 export const silent: Logger = {
   error: () => {},
   warn: () => {},

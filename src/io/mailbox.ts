@@ -1,11 +1,21 @@
-/** Ordered messages between the threads of one process, as structured clones. The simulation uses a queue. */
+/**
+ * An ordered message channel between the threads of one process. Messages are structured clones. The
+ * simulation uses an in-memory queue.
+ */
 export interface Mailbox<Out, In> {
-  /** @param handedOver buffers of the message to transfer to the receiver; all others are copied */
+  /**
+   * Sends a message.
+   *
+   * @param transfer buffers of the message to transfer to the receiver; all others are copied
+   */
   post(message: Out, handedOver?: readonly ArrayBuffer[]): void
   onMessage(handler: (message: In) => void): void
 }
 
-/** Two ends of one queue. Each message arrives in order and in its own turn, as from another thread. */
+/**
+ * Creates two connected mailboxes in one thread. Messages are delivered asynchronously and in order, as if
+ * they came from another thread.
+ */
 export function mailboxPair<A, B>(): [Mailbox<A, B>, Mailbox<B, A>] {
   let toFirst = (_message: B): void => {}
   let toSecond = (_message: A): void => {}

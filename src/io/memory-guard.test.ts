@@ -36,7 +36,7 @@ async function guarded(...limits: number[]) {
     scope,
   )
   const use = async (bytes: number, at = 0, ms = 100): Promise<boolean> => {
-    const one = uses[at] ?? assert.fail('there is such a limit')
+    const one = uses[at] ?? assert.fail('the limit exists')
     one.usedBytes = bytes
     await clock.advance(ms)
     return guard.isShort()
@@ -44,7 +44,7 @@ async function guarded(...limits: number[]) {
   return { guard, use, seen, meter, close: () => scope.close() }
 }
 
-test('memory is short when less than 15 % is free, until 22.5 % is free again', async () => {
+test('the guard reports low memory below 15 % free and recovers at 22.5 %', async () => {
   const { use, seen, close } = await guarded(100 * MB)
   const steps = [84, 86, 84, 79, 77, 84, 86]
   const short: boolean[] = []
@@ -54,28 +54,28 @@ test('memory is short when less than 15 % is free, until 22.5 % is free again', 
   await close()
 })
 
-test('a caller that takes 4 MiB makes the guard look before its time', async () => {
+test('isShort samples memory early once callers have announced 4 MiB', async () => {
   const { guard, use, close } = await guarded(100 * MB)
   assert.equal(await use(90 * MB, 0, 0), false)
   assert.deepEqual([guard.isShort(3 * MB), guard.isShort(3 * MB)], [false, true])
   await close()
 })
 
-test('the reserve of a large limit is at most 512 MiB', async () => {
+test('the guard caps the reserve of a large limit at 512 MiB', async () => {
   const { use, close } = await guarded(24_000 * MB)
   assert.equal(await use(23_400 * MB), false)
   assert.equal(await use(23_500 * MB), true)
   await close()
 })
 
-test('any limit that is nearly reached makes memory short', async () => {
+test('the guard reports low memory when any one limit is nearly reached', async () => {
   const { use, close } = await guarded(24_000 * MB, 100 * MB)
   assert.equal(await use(90 * MB, 1), true)
   assert.equal(await use(10 * MB, 1), false)
   await close()
 })
 
-test('while memory is short, caches are dropped and garbage is collected once a second', async () => {
+test('the guard drops caches and collects garbage once a second while memory is low', async () => {
   const { use, seen, close } = await guarded(100 * MB)
   await use(95 * MB)
   assert.deepEqual([seen.shrunk, seen.reclaimed], [1, 1])
@@ -86,7 +86,7 @@ test('while memory is short, caches are dropped and garbage is collected once a 
   await close()
 })
 
-test('every shortage is counted, but only some are logged', async () => {
+test('the guard counts every shortage but rate-limits the log lines', async () => {
   const { use, seen, meter, close } = await guarded(100 * MB)
   for (let i = 0; i < 20; i++) {
     await use(95 * MB)
@@ -97,7 +97,7 @@ test('every shortage is counted, but only some are logged', async () => {
   assert.match(meter.render(), /drover_memory_used_bytes\{source="cgroup v2"\} 1000000\n/)
   assert.deepEqual(
     seen.lines.map((line) => line.split(':')[0]),
-    ['memory is short', 'memory is enough again'],
+    ['memory is low', 'memory has recovered'],
   )
   await close()
 })

@@ -1,7 +1,9 @@
 /**
- * Sheds load before the kernel or V8 kills the process. Memory is short when the free space under any limit
- * falls below the reserve. Then new requests are refused, caches are dropped and garbage is collected. To
- * avoid flapping, the shortage lasts until 1.5 times the reserve is free.
+ * Memory guard: sheds load before the kernel or V8 kills the process.
+ *
+ * Memory is low when the headroom under any limit falls below the reserve. New requests are then rejected,
+ * caches are dropped and garbage is collected. To avoid flapping, the shortage lasts until 1.5 times the
+ * reserve is free.
  */
 import type { Clock } from './clock.ts'
 import type { LimitTable } from '#lib/limit.ts'
@@ -11,7 +13,7 @@ import type { Meter } from './meter.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { Scope } from '#lib/scope.ts'
 
-/** Of every role that has a guard. */
+/** Options of every role that runs a memory guard. */
 export const memoryOptions = {
   memoryMaxBytes: {
     flag: 'max-memory',
@@ -51,12 +53,15 @@ const LOG_EVERY_MS = 10_000
 
 export interface MemoryGuard {
   /**
-   * New work is refused while this is so.
-   * @param wantedBytes what the caller is about to take: a fast link fills the reserve between two timed looks
+   * Returns true while memory is low and new work must be rejected.
+   *
+   * @param wantedBytes what the caller is about to allocate. A fast link can exhaust the reserve between two
+   *   periodic samples, so large amounts trigger an early one.
    */
   isShort(wantedBytes?: number): boolean
 }
 
+/** Starts a guard that samples memory use every 100 ms, and exports it as metrics, until the scope closes. */
 export function startMemoryGuard(
   parts: {
     readonly memory: Memory
@@ -103,12 +108,12 @@ export function startMemoryGuard(
     told = short
     loggedMs = nowMs
     const facts = { source: tight.source, usedBytes: tight.usedBytes, limitBytes: tight.limitBytes }
-    if (short) log.warn('memory is short: new requests are refused until there is more', facts)
-    else log.info('memory is enough again', facts)
+    if (short) log.warn('memory is low: rejecting new requests', facts)
+    else log.info('memory has recovered', facts)
   }
   metrics.pressure.set(0)
   look()
-  scope.spawn('watch the memory', async (signal) => {
+  scope.spawn('memory guard', async (signal) => {
     for (;;) {
       await clock.sleep(MEMORY_POLL_INTERVAL_MS, signal)
       look()
@@ -129,8 +134,8 @@ function reserveOf({ limitBytes }: MemoryUse): number {
 }
 
 /**
- * Bytes left until the first limit reaches its reserve and a guard refuses work. Negative if a limit already
- * has.
+ * Returns the bytes left until the first limit reaches its reserve and the guard starts to reject work. The
+ * result is negative if a limit already has.
  */
 export function freeBytes(uses: readonly MemoryUse[]): number {
   return Math.min(...uses.map((use) => use.limitBytes - use.usedBytes - reserveOf(use)))

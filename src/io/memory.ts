@@ -1,7 +1,9 @@
-/** The sources of memory limits. */
+/**
+ * Memory use and limits as the kernel and V8 count them. Either one kills a process that exceeds its limit.
+ */
 export const MEMORY_SOURCES = ['cgroup v2', 'cgroup v1', 'system', 'option', 'heap', 'process'] as const
 
-/** Memory as the kernel and V8 count it: both end a process that uses too much. */
+/** The current use under one memory limit. */
 export interface MemoryUse {
   readonly source: (typeof MEMORY_SOURCES)[number]
   /** Excludes memory that the system can reclaim: file pages, including the store's map. */
@@ -10,7 +12,7 @@ export interface MemoryUse {
 }
 
 export interface Memory {
-  /** The current use of every limit that applies to this process or thread. */
+  /** Returns the current use of every limit that applies to this process or thread. */
   read(): readonly MemoryUse[]
   /** Collects garbage. Takes tens of milliseconds. */
   reclaim(): void

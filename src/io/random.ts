@@ -1,6 +1,9 @@
-/** Randomness for identities and jitter: the operating system's in production, seeded in the simulation. */
+/**
+ * The source of randomness for identifiers and jitter: the operating system in production, a seeded generator
+ * in the simulation.
+ */
 export interface Random {
   bytes(length: number): Uint8Array
-  /** Uniform in [0, 1). */
+  /** Returns a uniform number in [0, 1). */
   unit(): number
 }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { firstOf } from './abort.ts'
 
-test('a combined signal aborts with the first of its signals, for the same reason', () => {
+test('anySignal aborts with the reason of the first signal that aborts', () => {
   const [a, b] = [new AbortController(), new AbortController()]
   const both = firstOf(a.signal, b.signal)
   assert.equal(both.aborted, false)
@@ -12,7 +12,7 @@ test('a combined signal aborts with the first of its signals, for the same reaso
   assert.equal(both.reason, 'b')
 })
 
-test('a signal combined with an aborted one is aborted from the start', () => {
+test('anySignal is aborted immediately if an input is already aborted', () => {
   const aborted = AbortSignal.abort('before')
   const both = firstOf(new AbortController().signal, aborted)
   assert.deepEqual([both.aborted, both.reason], [true, 'before'])

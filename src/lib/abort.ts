@@ -1,10 +1,11 @@
-/** Abort signals that depend on other signals. */
+/** Helpers for combining and awaiting abort signals. */
 
 /**
- * Returns a signal that aborts with the first of `signals`, for the same reason. The caller must abort one of
- * them eventually, or the listeners leak. AbortSignal.any does not work here: if none of its sources ever
- * aborts, Node keeps its signal and all listeners alive. The simulation's killed processes never abort
- * theirs.
+ * Returns a signal that aborts as soon as one of `signals` does, with the same reason. The caller must abort
+ * one of them eventually, or the listeners leak.
+ *
+ * `AbortSignal.any` does not work here: if none of its sources ever aborts, Node keeps its signal and all
+ * listeners alive, and the simulation's killed processes never abort theirs.
  */
 export function firstOf(...signals: readonly AbortSignal[]): AbortSignal {
   const controller = new AbortController()
@@ -18,8 +19,8 @@ export function firstOf(...signals: readonly AbortSignal[]): AbortSignal {
 }
 
 /**
- * The result of `work`, or undefined as soon as the signal is aborted. Use it in loops: a `Promise.race` with one
- * lasting promise keeps the result of every round in memory.
+ * Resolves to the result of `work`, or to undefined as soon as the signal is aborted. Use it in loops, where
+ * a `Promise.race` with one long-lived promise would keep the result of every iteration in memory.
  */
 export async function orAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
   const { promise, resolve } = Promise.withResolvers<undefined>()

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { type ByteStream, inARow } from './byte-stream.ts'
 
-/** Gives these texts; then it ends, or breaks off. */
+/** Creates a stream that yields these texts and then ends or fails. */
 function streamOf(texts: readonly string[], breaks = false) {
   const left = [...texts]
   const seen = { cancelled: 0 }
@@ -17,14 +17,14 @@ function streamOf(texts: readonly string[], breaks = false) {
   return { stream, seen }
 }
 
-test('texts and streams in a row are read in their order', async () => {
+test('concatStreams reads parts and streams in order', async () => {
   const row = inARow([['[', '1'], streamOf(['2', '3']).stream, [','], streamOf([]).stream, [']']])
   let text = ''
   for (let parts = await row.next(); parts !== undefined; parts = await row.next()) text += parts.join('')
   assert.equal(text, '[123,]')
 })
 
-test('a reader that leaves, or a stream that breaks off, cancels only the streams that have not ended', async () => {
+test('concatStreams cancels only unfinished streams on cancellation or failure', async () => {
   for (const breaks of [false, true]) {
     const [ended, open, later] = [streamOf([]), streamOf(['1'], breaks), streamOf(['2'])]
     const row = inARow([ended.stream, open.stream, later.stream])

@@ -1,18 +1,23 @@
-/** Bytes too many to hold at once: an answer that is made while its client reads it. */
+/** Pull-based byte streams, for responses that are too large to hold in memory. */
 import type { Parts } from './bytes.ts'
 
-/** Bytes that are made while they are read. The reader asks for more when it has room. */
+/**
+ * Bytes that are produced on demand. The reader requests more when it is ready, which provides backpressure.
+ */
 export interface ByteStream {
   /**
-   * The next parts in order, undefined at the end. One call at a time; parts stay valid until the next call. Throws or rejects where the
-   * stream breaks off, and nothing follows.
+   * Returns the next parts, or undefined at the end. One call at a time; the parts stay valid until the next
+   * call. Throws or rejects if the stream fails, and nothing follows a failure.
    */
   next(): Parts | undefined | Promise<Parts | undefined>
-  /** The reader wants no more. Called at most once, and not after the end or a break. A call of `next` may still be open. */
+  /**
+   * Stops the stream. Called at most once, and never after the end or a failure. A call of `next` may still
+   * be pending.
+   */
   cancel(): void
 }
 
-/** Concatenates texts into one stream. A nested stream is read only when it is reached. */
+/** Concatenates parts and streams into one stream. A nested stream is read only when it is reached. */
 export function inARow(texts: readonly (Parts | ByteStream)[]): ByteStream {
   const left = [...texts]
   const cancel = (): void => {

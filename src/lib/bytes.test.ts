@@ -18,7 +18,7 @@ import {
 
 const bytes = fc.uint8Array({ maxLength: 300 })
 
-test('hex of any length equals that of Buffer and decodes to the same bytes', () => {
+test('toHex matches Buffer at any length and round-trips', () => {
   fc.assert(
     fc.property(bytes, (value) => {
       assert.equal(toHex(value), `0x${Buffer.from(value).toString('hex')}`)
@@ -29,7 +29,7 @@ test('hex of any length equals that of Buffer and decodes to the same bytes', ()
     assert.equal(tryFromHex(text), undefined, text)
 })
 
-test('comparing, joining and reading bytes as numbers agrees with Buffer and BigInt', () => {
+test('byte comparison, concatenation and integer conversion match Buffer and BigInt', () => {
   fc.assert(
     fc.property(bytes, bytes, (a, b) => {
       assert.equal(Math.sign(compareBytes(a, b)), Buffer.compare(a, b))
@@ -43,7 +43,7 @@ test('comparing, joining and reading bytes as numbers agrees with Buffer and Big
   )
 })
 
-test('short-lived arrays are zeros and never overlap', () => {
+test('shortLived returns zeroed arrays that never overlap', () => {
   const arrays = Array.from({ length: 200 }, (_, i) => {
     const array = shortLived(23 * i)
     assert.deepEqual(array, new Uint8Array(23 * i))
@@ -52,7 +52,7 @@ test('short-lived arrays are zeros and never overlap', () => {
   arrays.forEach((array, i) => assert.deepEqual(array, new Uint8Array(23 * i).fill(i)))
 })
 
-test('sortedBy equals toSorted, for short and long lists with equal items', () => {
+test('sortedBy matches toSorted for short and long lists with ties', () => {
   const byFirst = (a: [number, number], b: [number, number]): number => a[0] - b[0]
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(3), fc.nat()), { maxLength: 12 }), (items) => {
@@ -61,7 +61,7 @@ test('sortedBy equals toSorted, for short and long lists with equal items', () =
   )
 })
 
-test('copyOf equals slice, on both sides of the length that V8 keeps in its heap', () => {
+test("copyOf matches slice below and above V8's on-heap size limit", () => {
   const bytes = Uint8Array.from({ length: 100 }, (_, i) => i + 1)
   for (const length of [0, 1, 64, 65]) {
     const copy = copyOf(bytes, 7, length)

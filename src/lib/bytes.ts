@@ -1,4 +1,7 @@
-/** Bytes and hex without Node's Buffer, for the pure layers. Hex is lower case with 0x, as in JSON-RPC. */
+/**
+ * Byte array, hex and UTF-8 utilities that do not depend on Node's Buffer. Hex is lower case with a 0x
+ * prefix, as in JSON-RPC.
+ */
 import { assert } from './assert.ts'
 
 export type Hex = `0x${string}`
@@ -21,11 +24,11 @@ for (let length = 0; length <= CALLED_BYTES_MAX; length++)
   SHORT_CODES.push([48, 120, ...new Array<number>(2 * length).fill(0)])
 const ODD_CODES = SHORT_CODES.map((codes) => codes.slice(0, -1))
 
-/** `0x` and two digits a byte. */
+/** Encodes `bytes[from..to)` as 0x-prefixed hex, two digits per byte. */
 export function toHex(bytes: Uint8Array, from = 0, to = bytes.length): Hex {
   if (to - from > CALLED_BYTES_MAX) return longHex(bytes, from, to)
-  // Not by concatenation: V8 flattens a concatenated string when it is first compared or looked up, as every
-  // hash is.
+  // Avoid concatenation: V8 must flatten such a string when it is first compared or looked up, as every hash
+  // is.
   const codes = SHORT_CODES[to - from] as number[]
   for (let i = from, at = 2; i < to; i++) {
     const byte = bytes[i] as number
@@ -35,7 +38,7 @@ export function toHex(bytes: Uint8Array, from = 0, to = bytes.length): Hex {
   return String.fromCharCode.apply(null, codes) as Hex
 }
 
-/** As `toHex`, but without the first digit. For 1 to 64 bytes. */
+/** Encodes 1 to 64 bytes like {@link toHex}, but omits the first digit. */
 export function toOddHex(bytes: Uint8Array, from: number, to: number): Hex {
   const codes = ODD_CODES[to - from] as number[]
   for (let i = from, at = 1; i < to; i++) {
@@ -59,7 +62,11 @@ function longHex(bytes: Uint8Array, from: number, to: number): Hex {
   return decoder.decode(ascii) as Hex
 }
 
-/** The bytes of a `0x…` text of even length, or undefined for any other text. */
+/**
+ * Decodes 0x-prefixed hex of even length. Returns undefined for any other text.
+ *
+ * @param allocate provides the output array
+ */
 export function tryFromHex(text: string, allocate?: (length: number) => Uint8Array): Uint8Array | undefined {
   if (text.length % 2 !== 0 || !text.startsWith('0x')) return undefined
   const length = text.length / 2 - 1
@@ -73,20 +80,24 @@ export function tryFromHex(text: string, allocate?: (length: number) => Uint8Arr
   return out
 }
 
-/** The bytes of a `0x…` text that is known to be well formed. */
+/** Decodes 0x-prefixed hex that is known to be well formed. Use {@link tryFromHex} for untrusted input. */
 export function fromHex(text: string): Uint8Array {
   const bytes = tryFromHex(text)
-  if (bytes === undefined) assert(false, `hex text is 0x and an even number of digits: ${text.slice(0, 20)}`)
+  if (bytes === undefined) assert(false, `expected 0x and an even number of hex digits: ${text.slice(0, 20)}`)
   return bytes
 }
 
+/** Returns true if both arrays have the same content. Not constant-time. */
 export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   if (a.length !== b.length) return false
   for (let i = 0; i < a.length; i++) if (a[i] !== b[i]) return false
   return true
 }
 
-/** Order of unsigned bytes, a shorter prefix first: negative, zero or positive. */
+/**
+ * Compares two arrays lexicographically; a prefix sorts first. Returns a negative number, zero or a positive
+ * number.
+ */
 export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   const n = Math.min(a.length, b.length)
   for (let i = 0; i < n; i++) {
@@ -99,7 +110,10 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
 /** Lists up to this length are sorted by insertion, which saves setting up V8's sort. */
 const INSERTED_MAX = 8
 
-/** `toSorted` for lists that are mostly short, such as the keys that one transaction changes. */
+/**
+ * Returns a stably sorted copy, like `toSorted`, but faster for short lists such as the keys that one
+ * transaction changes.
+ */
 export function sortedBy<T>(items: readonly T[], compare: (a: T, b: T) => number): T[] {
   if (items.length > INSERTED_MAX) return items.toSorted(compare)
   const sorted: T[] = []
@@ -111,11 +125,12 @@ export function sortedBy<T>(items: readonly T[], compare: (a: T, b: T) => number
   return sorted
 }
 
+/** Concatenates arrays into a new one. */
 export function concatBytes(...parts: readonly Uint8Array[]): Uint8Array {
   return joinInto(new Uint8Array(lengthOf(parts)), parts)
 }
 
-/** The same in an array of {@link shortLived}. */
+/** Concatenates arrays into a {@link shortLived} array. */
 export function shortLivedJoin(parts: readonly Uint8Array[]): Uint8Array {
   return joinInto(shortLived(lengthOf(parts)), parts)
 }
@@ -135,7 +150,7 @@ function joinInto(out: Uint8Array, parts: readonly Uint8Array[]): Uint8Array {
   return out
 }
 
-/** Unsigned big-endian integer of any number of bytes. */
+/** Decodes an unsigned big-endian integer of any length. */
 export function bigintFrom(bytes: Uint8Array): bigint {
   let from = 0
   while (from < bytes.length && bytes[from] === 0) from++
@@ -154,7 +169,7 @@ function numberFrom(bytes: Uint8Array, from: number, to: number): number {
   return value
 }
 
-/** `length` bytes, big-endian. */
+/** Encodes an unsigned integer as exactly `length` big-endian bytes. The value must fit. */
 export function bigintTo(value: bigint, length: number): Uint8Array {
   assert(value >= 0n, 'only unsigned integers are encoded')
   const out = new Uint8Array(length)
@@ -169,7 +184,10 @@ export function bigintTo(value: bigint, length: number): Uint8Array {
 
 const limb = new DataView(new ArrayBuffer(8))
 
-/** A number without its leading zeros. Not a view: V8 would first move a short array out of its heap. */
+/**
+ * Strips the leading zero bytes of a big-endian integer. Returns the input or a copy, never a view, because a
+ * view would force V8 to move a short array off its heap.
+ */
 export function trimZeros(bytes: Uint8Array, from = 0, to = bytes.length): Uint8Array {
   let i = from
   while (i < to && bytes[i] === 0) i++
@@ -179,43 +197,52 @@ export function trimZeros(bytes: Uint8Array, from = 0, to = bytes.length): Uint8
 const encoder = new TextEncoder()
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
+/** Encodes a string as UTF-8. */
 export function utf8(text: string): Uint8Array {
   return encoder.encode(text)
 }
 
-/** @throws TypeError where the bytes are not UTF-8 */
+/**
+ * Decodes UTF-8 strictly.
+ *
+ * @throws TypeError if the bytes are not valid UTF-8
+ */
 export function fromUtf8(bytes: Uint8Array): string {
   return decoder.decode(bytes)
 }
 
-/** Strings and byte arrays to be sent one after another, not yet joined; a string stands for its UTF-8. */
+/**
+ * A sequence of strings and byte arrays to be sent in order without concatenating them. Strings are sent as
+ * UTF-8.
+ */
 export type Parts = readonly (string | Uint8Array)[]
 
-/** Characters of the texts and bytes of the others. */
+/** Returns the total length of the parts, counting characters for strings and bytes for arrays. */
 export function sizeOf(parts: Parts): number {
   return parts.reduce((sum, { length }) => sum + length, 0)
 }
 
+/** Concatenates the parts into one array, encoding strings as UTF-8. */
 export function joinParts(parts: Parts): Uint8Array {
   return concatBytes(...parts.map((part) => (typeof part === 'string' ? utf8(part) : part)))
 }
 
 /**
- * Frees the memory of an array at once; the array is empty afterwards. Its buffer lies outside V8's heap and
- * would otherwise wait for a garbage collection, which may be long in coming. The array must be alone in its
- * buffer.
+ * Frees an array's memory immediately by detaching its buffer, which leaves the array empty. The buffer is
+ * outside V8's heap and could otherwise wait a long time for a garbage collection. The array must span its
+ * whole buffer.
  */
 export function release({ buffer, byteLength }: Uint8Array): void {
-  assert(buffer.byteLength === byteLength, 'a released array is alone in its buffer')
+  assert(buffer.byteLength === byteLength, 'a released array spans its whole buffer')
   ;(buffer as ArrayBuffer).transfer(0)
 }
 
-/** Pools of short arrays are smaller than this. */
+/** Slabs of short arrays are smaller than this. */
 const LONG_BYTES_MIN = 256 * 1024
 
 /**
- * Releases the whole buffer of a long array, which the caller must own. In a bulk transfer, V8 would otherwise mark its
- * whole heap after each 64 MB.
+ * Frees the whole buffer of an array of 256 KiB or more. The caller must own the buffer. In a bulk transfer,
+ * V8 would otherwise mark its whole heap after every 64 MB.
  */
 export function releaseIfLong({ buffer, length }: Uint8Array): void {
   if (length >= LONG_BYTES_MIN) release(new Uint8Array(buffer))
@@ -228,8 +255,8 @@ let slab = new ArrayBuffer(0)
 let slabLeft = 0
 
 /**
- * Zeros, like `new Uint8Array(length)`, but several times cheaper, because many such arrays share one buffer. Do not
- * keep the array for long or send it to another thread: the whole buffer goes with it.
+ * Allocates a zeroed array from a shared slab, several times cheaper than `new Uint8Array(length)`. Do not
+ * retain the array or send it to another thread, because the whole slab goes with it.
  */
 export function shortLived(length: number): Uint8Array {
   if (length <= HEAP_BYTES_MAX || length > SLAB_BYTES / 8) return new Uint8Array(length)
@@ -237,7 +264,10 @@ export function shortLived(length: number): Uint8Array {
   return new Uint8Array(slab, (slabLeft -= length), length)
 }
 
-/** A copy of `length` bytes that are all in the array. For short ones it is faster than `slice`. */
+/**
+ * Copies `length` bytes starting at `from`, which must all be within the array. Faster than `slice` for short
+ * lengths.
+ */
 export function copyOf(bytes: Uint8Array, from: number, length: number): Uint8Array {
   if (length > HEAP_BYTES_MAX) return bytes.slice(from, from + length)
   const copy = new Uint8Array(length)
@@ -245,6 +275,7 @@ export function copyOf(bytes: Uint8Array, from: number, length: number): Uint8Ar
   return copy
 }
 
+/** Copies `bytes` into a {@link shortLived} array. */
 export function shortLivedCopy(bytes: Uint8Array): Uint8Array {
   const copy = shortLived(bytes.length)
   copy.set(bytes)

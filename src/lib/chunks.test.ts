@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createChunks } from './chunks.ts'
 
-test('a returned chunk is reused, and only once at a time', () => {
+test('BufferPool reuses a released buffer for one holder at a time', () => {
   const chunks = createChunks(8, 2)
   const first = chunks.take()
   const second = chunks.take()
@@ -12,7 +12,7 @@ test('a returned chunk is reused, and only once at a time', () => {
   assert.notEqual(chunks.take(), first)
 })
 
-test('a reader that comes after a chunk was given back sees nothing of it', () => {
+test('BufferPool zeroes a buffer on release', () => {
   const chunks = createChunks(8, 1)
   const [kept, left] = [chunks.take().fill(7), chunks.take().fill(7)]
   chunks.give(kept)
@@ -20,7 +20,7 @@ test('a reader that comes after a chunk was given back sees nothing of it', () =
   assert.deepEqual([...kept, ...left], Array(16).fill(0))
 })
 
-test('no more are kept than there may be', () => {
+test('BufferPool retains at most keptMax buffers', () => {
   const chunks = createChunks(8, 1)
   const [first, second] = [chunks.take(), chunks.take()]
   chunks.give(first)
@@ -29,7 +29,7 @@ test('no more are kept than there may be', () => {
   assert.notEqual(chunks.take(), second)
 })
 
-test('returning a chunk twice, or a part of one, is a bug', () => {
+test('BufferPool asserts on a double release or a partial buffer', () => {
   const chunks = createChunks(8, 4)
   const chunk = chunks.take()
   assert.throws(() => chunks.give(chunk.subarray(1)), /whole/)

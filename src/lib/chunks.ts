@@ -1,18 +1,22 @@
 /**
- * A pool of equally long arrays, because large, short-lived arrays cost more to garbage-collect than to fill.
- * The code that takes a chunk may give it back or forget it. A chunk is overwritten when it is given back, so
- * that a late reader sees zeros and no other user's data.
+ * A pool of equally sized buffers, because large short-lived arrays cost more to garbage-collect than to
+ * fill. Releasing a buffer is optional. A released buffer is zeroed, so that a late reader never sees another
+ * caller's data.
  */
 import { assert } from './assert.ts'
 
 export interface Chunks {
   readonly bytesEach: number
   take(): Uint8Array
-  /** Once for each `take`, after its last reader. */
+  /** Returns a buffer to the pool. Call it at most once per `acquire`, after the last read. */
   give(chunk: Uint8Array): void
 }
 
-/** @param keptMax free chunks kept for reuse; further ones are left to the garbage collector */
+/**
+ * Creates a pool of buffers of `bytesEach` bytes.
+ *
+ * @param keptMax the number of free buffers to retain; further ones are left to the garbage collector
+ */
 export function createChunks(bytesEach: number, keptMax: number): Chunks {
   const free: Uint8Array[] = []
   const isFree = new Set<Uint8Array>()
@@ -25,9 +29,9 @@ export function createChunks(bytesEach: number, keptMax: number): Chunks {
       return chunk
     },
     give(chunk) {
-      assert(chunk.length === bytesEach, 'a chunk is given back whole')
-      // Two answers in one chunk would show one user what another asked.
-      assert(!isFree.has(chunk), 'a chunk is given back once')
+      assert(chunk.length === bytesEach, 'only a whole buffer is released')
+      // Two responses in one buffer would leak one caller's data to another.
+      assert(!isFree.has(chunk), 'a buffer is released only once')
       chunk.fill(0)
       if (free.length === keptMax) return
       free.push(chunk)

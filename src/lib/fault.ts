@@ -1,7 +1,7 @@
 /**
- * An operating failure: something outside the program is wrong (a disk, a peer, an option, a record). It has
- * a literal code, so that a table can decide how to handle it, and a message for the operator at 3 a.m. Bugs
- * are assertions (`assert.ts`); expected outcomes are returned unions.
+ * Fault, the error type for operational failures: something outside the program is wrong, such as a disk, a
+ * peer, an option or a record. Bugs are assertions (`assert.ts`), and expected outcomes are returned as
+ * unions.
  */
 export class Fault<Code extends string = string> extends Error {
   override name = 'Fault'
@@ -11,7 +11,7 @@ export class Fault<Code extends string = string> extends Error {
   /**
    * @param code `area/what`, documented in docs/errors.md
    * @param message what is wrong and what to do about it
-   * @param detail the facts, for logs
+   * @param detail structured fields for logs
    */
   constructor(
     code: Code,
@@ -25,12 +25,12 @@ export class Fault<Code extends string = string> extends Error {
   }
 }
 
-/** The code of a fault, or undefined for anything else that was thrown. */
+/** Returns the code of a Fault, or undefined for any other thrown value. */
 export function faultCode(thrown: unknown): string | undefined {
   return thrown instanceof Fault ? thrown.code : undefined
 }
 
-/** The message of a thrown value of any type. */
+/** Returns the message of a thrown value of any type. */
 export function messageOf(thrown: unknown): string {
   return thrown instanceof Error ? thrown.message : String(thrown)
 }

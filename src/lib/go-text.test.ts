@@ -4,12 +4,12 @@ import fc from 'fast-check'
 import { fromHex, utf8 } from './bytes.ts'
 import { goText } from './go-text.ts'
 
-test('each byte that is not part of a character is U+FFFD', () => {
+test('decodeUtf8Lossy replaces each invalid byte with U+FFFD', () => {
   const cases: [string, string][] = [
-    ['0xe282', '\ufffd\ufffd'], // a euro sign without its end
+    ['0xe282', '\ufffd\ufffd'], // a truncated euro sign
     ['0x61e282ac62', 'a€b'],
     ['0xe28261', '\ufffd\ufffda'],
-    ['0xc080', '\ufffd\ufffd'], // more bytes than it needs
+    ['0xc080', '\ufffd\ufffd'], // an overlong encoding
     ['0xe08080', '\ufffd\ufffd\ufffd'],
     ['0xeda080', '\ufffd\ufffd\ufffd'], // half of a surrogate pair
     ['0xf48fbfbf', '\u{10ffff}'],
@@ -20,7 +20,7 @@ test('each byte that is not part of a character is U+FFFD', () => {
   for (const [hex, text] of cases) assert.equal(goText(fromHex(hex)), text, hex)
 })
 
-test('text in UTF-8 is read as it was written', () => {
+test('decodeUtf8Lossy decodes valid UTF-8 unchanged', () => {
   fc.assert(
     fc.property(fc.string({ unit: 'binary' }), (text) => {
       assert.equal(goText(utf8(text)), text.toWellFormed())

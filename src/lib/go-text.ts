@@ -1,7 +1,10 @@
-/** Text as Go reads it, for answers that must be geth's, and for bytes from outside that may be no UTF-8. */
+/** Lossy UTF-8 decoding with Go's semantics, for responses that must match geth and for untrusted bytes. */
 import { fromUtf8 } from './bytes.ts'
 
-/** U+FFFD for each byte that is not part of a character. A TextDecoder has one for several such bytes. */
+/**
+ * Decodes UTF-8 and replaces each invalid byte with U+FFFD, as Go does. TextDecoder would emit one
+ * replacement for a run of such bytes.
+ */
 export function goText(bytes: Uint8Array): string {
   try {
     return fromUtf8(bytes)
@@ -25,7 +28,7 @@ function repaired(bytes: Uint8Array): Uint8Array {
   return out.subarray(0, length)
 }
 
-/** Length of the character that begins there, or 0 (Unicode 16, table 3-7). */
+/** Returns the length of the valid UTF-8 sequence at `at`, or 0 (Unicode 16, table 3-7). */
 function characterBytes(bytes: Uint8Array, at: number): number {
   const first = bytes[at] as number
   if (first < 0x80) return 1

@@ -1,9 +1,9 @@
 /**
- * Called in each iteration of a loop whose length depends on a request, so that no request blocks its thread.
- * Returns if the loop may continue. Throws if the work has timed out, its caller has left, or it must move to
- * another thread.
+ * A cooperative cancellation point. Every loop whose length depends on a request calls it in each iteration,
+ * so that no request blocks its thread. It returns if the loop may continue, and throws if the work has timed
+ * out, the caller has disconnected, or the work must move to another thread.
  */
 export type Pace = () => void
 
-/** For work that is never interrupted. */
+/** Does nothing. Pass it for work that is never interrupted. */
 export const unpaced: Pace = () => {}

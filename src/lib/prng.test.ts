@@ -3,7 +3,7 @@ import test from 'node:test'
 import fc from 'fast-check'
 import { createPrng } from './prng.ts'
 
-test('one seed gives one sequence, and near seeds give others', () => {
+test('createPrng is deterministic, and similar seeds give different sequences', () => {
   fc.assert(
     fc.property(fc.nat(), (seed) => {
       const draw = (from: number): number[] => {
@@ -16,7 +16,7 @@ test('one seed gives one sequence, and near seeds give others', () => {
   )
 })
 
-test('drawing from a parent does not change the numbers of its children', () => {
+test('drawing from a Prng does not affect its children', () => {
   const parent = createPrng(7)
   const before = parent.child('disk').bytes(16)
   parent.unit()
@@ -24,7 +24,7 @@ test('drawing from a parent does not change the numbers of its children', () => 
   assert.notDeepEqual(parent.child('network').bytes(16), before)
 })
 
-test('numbers fill their range evenly and never leave it', () => {
+test('Prng values are uniform and within their range', () => {
   const prng = createPrng('range')
   const counts = new Map<number, number>()
   for (let i = 0; i < 60_000; i++) {

@@ -1,13 +1,15 @@
 /**
- * Pseudo-random numbers from a seed, the same everywhere. Not for secrets. A child depends only on the seed
- * and its name, not on earlier draws. Adding a child therefore does not change the numbers of the others.
+ * A seeded, portable pseudo-random number generator. It is not cryptographically secure.
+ *
+ * A child generator depends only on the seed and its name, not on earlier draws, so adding a child does not
+ * change the numbers of the others.
  */
 import { assert } from './assert.ts'
 
 export interface Prng {
-  /** Uniform in [0, 1), with 32 random bits. */
+  /** Returns a uniform number in [0, 1) with 32 random bits. */
   unit(): number
-  /** An integer from `low` to `high`, both included. */
+  /** Returns an integer from `low` to `high`, inclusive. */
   between(low: number, high: number): number
   chance(probability: number): boolean
   pick<T>(from: readonly T[]): T
@@ -15,6 +17,7 @@ export interface Prng {
   child(name: string): Prng
 }
 
+/** Creates an sfc32 generator. Equal seeds produce equal sequences on every platform. */
 export function createPrng(seed: number | string): Prng {
   const text = String(seed)
   // sfc32 (Chris Doty-Humphrey's PractRand): small, fast, 128 bits of state.
@@ -30,7 +33,7 @@ export function createPrng(seed: number | string): Prng {
     c = (((c << 21) | (c >>> 11)) + sum) | 0
     return sum >>> 0
   }
-  for (let i = 0; i < 12; i++) next() // similar seeds soon diverge
+  for (let i = 0; i < 12; i++) next() // warm up, so that similar seeds diverge
   const unit = (): number => next() / 0x1_0000_0000
   const between = (low: number, high: number): number => low + Math.floor(unit() * (high - low + 1))
   return {
@@ -38,7 +41,7 @@ export function createPrng(seed: number | string): Prng {
     between,
     chance: (probability) => unit() < probability,
     pick(from) {
-      assert(from.length > 0, 'there is something to pick from')
+      assert(from.length > 0, 'pick needs a non-empty list')
       return from[between(0, from.length - 1)] as (typeof from)[number]
     },
     bytes: (length) => Uint8Array.from({ length }, () => next() & 0xff),

@@ -6,7 +6,7 @@ import { countVotes, type Vote } from './quorum.ts'
 const MEMBERS = ['a', 'b', 'c', 'd', 'e', 'f']
 const CLAIMS = ['x', 'y', 'z']
 
-/** The same by trying: a vote is open where some way for the silent members to speak decides it. */
+/** Brute-force reference: a vote is open if some assignment of the missing votes decides it. */
 function countByTrying(members: readonly string[], claims: ReadonlyMap<string, string>): Vote<string> {
   const said = members.flatMap((member) => claims.get(member) ?? [])
   const winner = (votes: readonly string[]): string | undefined =>
@@ -23,7 +23,7 @@ const claimsArbitrary = fc
   .array(fc.tuple(fc.constantFrom(...MEMBERS), fc.constantFrom(...CLAIMS)), { maxLength: 8 })
   .map((pairs) => new Map(pairs))
 
-test('a count of votes equals the outcome of trying all that silent members could say', () => {
+test('countVotes matches a brute-force search over the missing votes', () => {
   const seen = new Set<string>()
   fc.assert(
     fc.property(membersArbitrary, claimsArbitrary, (members, claims) => {
@@ -36,7 +36,7 @@ test('a count of votes equals the outcome of trying all that silent members coul
   assert.deepEqual([...seen].toSorted(), ['decided', 'open', 'tied'])
 })
 
-test('a decision stands whatever silent members say later', () => {
+test('countVotes never changes a decision when missing votes arrive', () => {
   fc.assert(
     fc.property(membersArbitrary, claimsArbitrary, claimsArbitrary, (members, claims, later) => {
       const vote = countVotes(new Set(members), claims)
@@ -47,7 +47,7 @@ test('a decision stands whatever silent members say later', () => {
   )
 })
 
-test('half of the members decide nothing, and nobody decides among no members', () => {
+test('countVotes decides nothing with exactly half of the members, or with no members', () => {
   const half = new Map([
     ['a', 'x'],
     ['b', 'x'],

@@ -1,18 +1,18 @@
 /**
- * Counts votes. It stands between a set of members and a decision of more than half of them. A claim is any value that can be compared
- * with `===`: the hash of a head, a yes or a no. Every member counts, also one that has said nothing yet, so a decision never changes when
- * further members speak.
+ * Majority voting over a set of members. A claim is any value that can be compared with `===`, such as a head
+ * hash or a boolean. The majority is relative to all members, including those that have not voted, so later
+ * votes never change a decision.
  */
 
 export type Vote<Claim> =
   /** More than half of all members make this claim. */
   | { readonly kind: 'decided'; readonly claim: Claim }
-  /** Some claim can still be decided by members that have said nothing yet. */
+  /** Members that have not voted yet can still produce a majority. */
   | { readonly kind: 'open' }
   /** No claim can be decided, unless a member leaves, joins or changes its claim. */
   | { readonly kind: 'tied' }
 
-/** Claims of others than `members` are ignored. */
+/** Determines whether more than half of `members` make the same claim. Claims of non-members are ignored. */
 export function countVotes<Member, Claim>(
   members: ReadonlySet<Member>,
   claims: ReadonlyMap<Member, Claim>,
@@ -31,7 +31,10 @@ export function countVotes<Member, Claim>(
   return { kind: 2 * (most + silent) > members.size ? 'open' : 'tied' }
 }
 
-/** The highest value that more than half of the members have reached. No members set no bound: Infinity. */
+/**
+ * Returns the highest value that more than half of the members have reached, or Infinity if there are no
+ * members.
+ */
 export function reachedByMajority<Member>(
   members: readonly Member[],
   reached: (member: Member) => number,

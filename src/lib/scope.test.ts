@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { openScope } from './scope.ts'
 
-test('closing aborts the tasks, runs the cleanups in reverse order, and waits for all of them', async () => {
+test('Scope.close aborts the tasks, runs the cleanups in reverse order, and waits for both', async () => {
   const scope = openScope('a')
   const order: string[] = []
   scope.spawn('task', async (signal) => {
@@ -17,7 +17,7 @@ test('closing aborts the tasks, runs the cleanups in reverse order, and waits fo
   assert.ok(order.indexOf('second') < order.indexOf('first'))
 })
 
-test('a cleanup deferred during or after closing runs at once', async () => {
+test('Scope.defer runs a cleanup immediately during or after close', async () => {
   const scope = openScope('a')
   const cleaned: string[] = []
   const interrupted = (async () => {
@@ -32,7 +32,7 @@ test('a cleanup deferred during or after closing runs at once', async () => {
   assert.deepEqual(cleaned, ['while closing', 'closed'])
 })
 
-test('the first failure aborts the other tasks, and close rejects with it', async () => {
+test('the first failure in a Scope aborts the other tasks and rejects close', async () => {
   const scope = openScope('a')
   scope.spawn('fails', () => Promise.reject(new Error('the first')))
   scope.spawn(

@@ -1,14 +1,18 @@
 /**
- * Structured lifetimes: every task belongs to a scope. Closing a scope aborts its signal, runs its cleanups in reverse order and
- * waits for every task. The first task that fails aborts the rest; the failure comes out of `failed` and of `close`.
+ * Structured concurrency: every task belongs to a Scope. Closing a scope aborts its signal, runs its cleanups
+ * in reverse order and waits for every task. The first task that fails aborts the rest, and both `failed` and
+ * `close` reject with its error.
  */
 import { Fault } from './fault.ts'
 
 export interface Scope extends AsyncDisposable {
   readonly signal: AbortSignal
-  /** Starts a task that ends when the signal is aborted. Its failure is the scope's. */
+  /** Starts a task, which must end when the signal is aborted. If it fails, the scope fails. */
   spawn(name: string, task: (signal: AbortSignal) => Promise<void>): void
-  /** Runs at close, the last one first. In a scope that is closing or closed it runs at once, for a start that was interrupted. */
+  /**
+   * Registers a cleanup for `close`; cleanups run in reverse order. If the scope is already closing or
+   * closed, as after an interrupted startup, the cleanup runs immediately.
+   */
   defer(cleanup: () => void | Promise<void>): void
   /** Rejects with the first failure; resolves when the scope is closed without one. */
   readonly failed: Promise<void>
@@ -16,10 +20,19 @@ export interface Scope extends AsyncDisposable {
    * Name of the first task that failed. Undefined if nothing failed, or if the failure came from a cleanup.
    */
   failedTask(): string | undefined
-  /** @throws the first failure of a task or cleanup */
+  /**
+   * Closes the scope.
+   *
+   * @throws the first failure of a task or cleanup
+   */
   close(): Promise<void>
 }
 
+/**
+ * Opens a new Scope.
+ *
+ * @param name appears in the `scope/closed` Fault with which `close` aborts the signal
+ */
 export function openScope(name: string): Scope {
   const controller = new AbortController()
   const tasks = new Set<Promise<void>>()
@@ -27,7 +40,7 @@ export function openScope(name: string): Scope {
   let failure: { readonly thrown: unknown; readonly task: string | undefined } | undefined
   let closing: Promise<void> | undefined
   const outcome = Promise.withResolvers<void>()
-  outcome.promise.catch(() => {}) // close reports it too; a `failed` without a listener is no unhandled rejection
+  outcome.promise.catch(() => {}) // `close` reports it too, so an unobserved `failed` must not be an unhandled rejection
 
   const fail = (thrown: unknown, task?: string): void => {
     if (failure !== undefined) return

@@ -1,4 +1,4 @@
-/** A counting semaphore: so many calls run at once, and the others wait in order. The caller limits how many wait. */
+/** A semaphore that limits the concurrency of asynchronous work. */
 export class Places {
   readonly #waiting: (() => void)[] = []
   #free: number
@@ -7,15 +7,18 @@ export class Places {
     this.#free = count
   }
 
+  /** The number of callers that are waiting for a permit. */
   get waiting(): number {
     return this.#waiting.length
   }
 
+  /** Takes a permit, waiting until one is free. */
   async enter(): Promise<void> {
     if (this.#free > 0) this.#free--
     else await new Promise<void>((start) => this.#waiting.push(start))
   }
 
+  /** Returns a permit, which goes to the longest waiter if there is one. */
   leave(): void {
     const next = this.#waiting.shift()
     if (next === undefined) this.#free++

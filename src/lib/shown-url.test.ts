@@ -3,7 +3,7 @@ import test from 'node:test'
 import fc from 'fast-check'
 import { urlOf, withoutSecrets } from './shown-url.ts'
 
-test('no user, password, path or query of a URL is shown', () => {
+test('redactUrl hides the user, password, path and query', () => {
   const part = fc.stringMatching(/^SECRET[A-Za-z0-9._~-]{0,12}$/)
   fc.assert(
     fc.property(part, part, fc.option(part), fc.option(part), (user, password, path, query) => {
@@ -16,7 +16,7 @@ test('no user, password, path or query of a URL is shown', () => {
   )
 })
 
-test('the URL of a listener is valid for each kind of host', () => {
+test('urlOf builds a valid URL for each kind of host', () => {
   assert.equal(urlOf({ host: 'localhost', port: 8545 }), 'http://localhost:8545')
   assert.equal(new URL(urlOf({ host: '::1', port: 8545 }, 'https')).host, '[::1]:8545')
 })

@@ -1,8 +1,11 @@
-/** URLs as logs and messages show them. */
+/** Formats URLs for logs and messages. */
 
 export const HIDDEN = '••••'
 
-/** Keeps only scheme, host and port of a URL. The other parts may contain API keys or passwords. */
+/**
+ * Redacts everything but the scheme, host and port of a URL. The other parts may contain API keys or
+ * passwords.
+ */
 export function withoutSecrets(url: string): string {
   const found = /^([a-z][a-z0-9+.-]*:\/\/)(?:[^/?#]*@)?([^/?#]*)(.*)$/i.exec(url)
   if (found === null) return url
@@ -11,7 +14,7 @@ export function withoutSecrets(url: string): string {
   return `${scheme}${credentials}${host}${rest === '' || rest === '/' ? rest : `/${HIDDEN}`}`
 }
 
-/** The URL of a listener. An IPv6 address stands in brackets (RFC 3986 §3.2.2). */
+/** Builds the URL of a listener. An IPv6 address is enclosed in brackets (RFC 3986 §3.2.2). */
 export function urlOf(
   { host, port }: { readonly host: string; readonly port: number },
   scheme: 'http' | 'https' = 'http',

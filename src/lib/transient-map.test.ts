@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { TransientMap } from './transient-map.ts'
 
-test('a transient map keeps the entries and the order of a plain one through many moves', () => {
+test('TransientMap keeps the same entries and order as a Map across many rebuilds', () => {
   const ours = new TransientMap<number, number>()
   const plain = new Map<number, number>()
   for (let id = 0; id < 5_000; id++) {

@@ -1,11 +1,13 @@
 /**
- * A map that lives long and gains and loses an entry with each request. A plain Map is costly here. V8 rebuilds its
- * table every few changes, in the generation of the table before. Once that is the old generation, each discarded
- * table keeps its entries alive until a full collection. That was a quarter of a gateway's CPU time (Node 24.21).
- * So this map moves its entries to a young table from time to time.
+ * A long-lived map for short-lived entries, such as one per request.
+ *
+ * A plain Map is costly here. V8 rebuilds its table every few changes, in the same heap generation as the
+ * previous table. Once that is the old generation, each discarded table keeps its entries alive until a full
+ * collection. That took a quarter of a gateway's CPU time (Node 24.21).
  */
 const DELETES_BETWEEN_MOVES_MIN = 128
 
+/** Wraps a Map and periodically copies it, so that its table stays in V8's young generation. */
 export class TransientMap<K, V> {
   #entries = new Map<K, V>()
   #deletes = 0
@@ -33,7 +35,7 @@ export class TransientMap<K, V> {
     this.#entries = new Map(this.#entries)
   }
 
-  /** A copy, in the order of insertion. */
+  /** Returns a copy of the keys, in insertion order. */
   keys(): K[] {
     return [...this.#entries.keys()]
   }

@@ -1,6 +1,6 @@
 /**
- * The part of the WebAssembly API that the core needs. The type libraries of the pure folders do not declare
- * it.
+ * The subset of the WebAssembly API that is needed to run the EVM module. The type libraries of the
+ * platform-independent folders do not declare it.
  */
 declare namespace WebAssembly {
   type Imports = Record<string, Record<string, unknown>>

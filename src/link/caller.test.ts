@@ -10,7 +10,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { decodeToCaller, encodeToPort, type ToCaller } from '#link/codec/link.ts'
 import { createLinkCaller, REQUESTS_PER_LINK_MAX, UNREAD_BYTES_MAX } from './caller.ts'
 
-test('a caller that reads nothing gets statuses up to a limit, and is then cut off', () => {
+test('createLinkCaller closes the connection once unread statuses exceed the limit', () => {
   const clock = createVirtualClock()
   let queuedBytes = 0
   let isClosed = false
@@ -31,7 +31,7 @@ test('a caller that reads nothing gets statuses up to a limit, and is then cut o
   assert.ok(queuedBytes > limit && queuedBytes <= limit + status.length, `${queuedBytes} bytes wait`)
 })
 
-test('a request is refused as overloaded while its link runs the most requests that it may', () => {
+test('createLinkCaller rejects a request as overloaded at the in-flight limit', () => {
   const clock = createVirtualClock()
   const told: ToCaller[] = []
   let receive = (_message: Uint8Array): void => {}

@@ -1,6 +1,9 @@
 /**
- * One caller at a port, from the end of its handshake to its loss. Answers leave in pieces and take turns, so a big answer never delays the light ones.
- * Each request has a deadline and can be cancelled, and the number of requests is limited.
+ * Server side of one link connection: serves a caller's requests from the end of the handshake until the
+ * connection closes.
+ *
+ * Responses are split into pieces and interleaved, so a large response never delays small ones. Every request
+ * has a deadline and can be cancelled, and the number of requests in flight is limited.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { messageOf } from '#lib/fault.ts'
@@ -35,7 +38,7 @@ const PENDING_UNREAD_BYTES_MAX = 1024 * 1024
 
 export interface LinkCaller {
   inFlight(): number
-  /** Nothing runs, and no answer waits to leave. */
+  /** Returns true if no request is running and no response is waiting to be sent. */
   isIdle(): boolean
   status(message: Uint8Array): void
   close(): void
@@ -46,7 +49,11 @@ type CallerParts = LinkPortParts & {
   readonly ended: () => void
 }
 
-/** @param name of the caller, for the log */
+/**
+ * Starts serving requests on a connection whose handshake is complete.
+ *
+ * @param name the caller's name, for the log
+ */
 export function createLinkCaller(connection: Connection, name: string, parts: CallerParts): LinkCaller {
   const { clock, log } = parts
   const running = new Map<number, LinkWork<unknown>>()
@@ -70,7 +77,7 @@ export function createLinkCaller(connection: Connection, name: string, parts: Ca
 
   const end = (): void => {
     outbox.clear()
-    for (const work of running.values()) work.abort('the caller is gone')
+    for (const work of running.values()) work.abort('caller disconnected')
     running.clear()
     endPending()
     parts.ended()
@@ -91,16 +98,19 @@ export function createLinkCaller(connection: Connection, name: string, parts: Ca
     if (item?.kind === 'streamed') return sendStream(id, answer, item.stream)
     const parts = encodeOwn(answer, blockMemo)
     const length = parts.reduce((sum, part) => sum + part.length, 0)
-    // Exceeding the caller's buffer limit would end the stream and every answer on it. The caller buffers
-    // batches and the answers of masters, which name no block.
+    // Exceeding the caller's buffer limit would close the connection and fail every response on it. The
+    // caller buffers batches and the responses of masters, which carry no block.
     const isCollected = answer.items.length > 1 || answer.block === undefined
     if (isCollected && length > COLLECTED_BYTES_MAX) return tell({ kind: 'refused', id, why: 'failed' })
-    // A short answer always leaves. Otherwise one user who reads a long one slowly would close the link to all.
+    // Always send short responses. Otherwise one user who reads a long response slowly would block the link
+    // for everyone.
     if (length > PIECE_BYTES_MAX && outbox.answers() > 0 && outbox.bytes() + length > OUTBOX_BYTES_MAX)
       return tell({ kind: 'refused', id, why: 'overloaded' })
     outbox.add(id, { parts, length }, work?.takePlace())
   }
-  /** The caller hears `failed` in place of the last piece, and ends its own answer there. */
+  /**
+   * If the stream fails, the caller receives `failed` instead of the last piece and aborts its own response.
+   */
   const sendStream = (id: number, answer: Answer, stream: ByteStream): void =>
     outbox.addStream(
       id,
@@ -108,7 +118,7 @@ export function createLinkCaller(connection: Connection, name: string, parts: Ca
       { broke: (thrown) => failed(id, thrown) },
     )
   const failed = (id: number, thrown: unknown): void => {
-    // The failure of one request must not end the others; the caller asks another member.
+    // One failed request must not affect the others. The caller retries on another member.
     log.error('a request failed', { caller: name, error: messageOf(thrown) })
     tell({ kind: 'refused', id, why: 'failed' })
   }
@@ -145,7 +155,7 @@ export function createLinkCaller(connection: Connection, name: string, parts: Ca
       if (message.head === undefined) run(message, undefined, parts.forward)
       else run(message, message.head, parts.answer)
     else if (message.kind === 'cancel') {
-      running.get(message.id)?.abort('the caller does not wait any more')
+      running.get(message.id)?.abort('request cancelled by caller')
       running.delete(message.id)
       outbox.drop(message.id)
     } else if (message.kind === 'taken') outbox.taken(message.id, message.bytes)
@@ -160,7 +170,7 @@ export function createLinkCaller(connection: Connection, name: string, parts: Ca
     try {
       take(decodeToPort(bytes, memo))
     } catch (thrown) {
-      log.warn('a caller sent bytes that are no message of the link', {
+      log.warn('cannot decode link message from caller, closing connection', {
         caller: name,
         error: messageOf(thrown),
       })
@@ -179,7 +189,10 @@ export function createLinkCaller(connection: Connection, name: string, parts: Ca
   }
 }
 
-/** Copies the answer's borrowed buffers, because no event signals when the caller has received them. */
+/**
+ * Encodes a response and copies its borrowed buffers, because no event signals when the caller has received
+ * them.
+ */
 function encodeOwn(answer: Answer, memo: BlockMemo): readonly Uint8Array[] {
   const parts = encodeAnswer(answer, memo)
   if (answer.free === undefined) return parts
@@ -196,7 +209,7 @@ async function tellFeedEnd(
   try {
     tell({ kind: 'feedEnd', nonce, next: await feedEnd() })
   } catch (thrown) {
-    // The gateway asks again; until then the feed's end is unknown.
-    log.warn("the feed's end cannot be read for a starting gateway", { error: messageOf(thrown) })
+    // The gateway retries, and treats the end of the feed as unknown until then.
+    log.warn("cannot read the feed's end position for a starting gateway", { error: messageOf(thrown) })
   }
 }

@@ -1,6 +1,8 @@
 /**
- * The end of the link that asks: one stream to a replica or a master, from the handshake to its loss. Many requests are under way at
- * once, each with an id. The loss of the stream, or the silence of the member, ends each of them with an outcome of its own.
+ * Link client: the requesting end of one connection to a replica or master.
+ *
+ * Requests are multiplexed by id. If the connection is lost or the member stops responding, every pending
+ * request resolves with an outcome that reports which of the two happened.
  */
 import { greetHost } from '#net/handshake.ts'
 import type { Host } from '#net/handshake-machine.ts'
@@ -17,29 +19,32 @@ export type Status = ReplicaStatus | MasterStatus
 
 export interface Link {
   readonly address: string
-  /** Address of the member's first stream, which names the member. */
+  /** Address of the member's first connection, which identifies the member. */
   readonly group: string
   readonly member: Member
-  /** The newest status, and when it came. */
+  /** Returns the latest status and the time at which it was received. */
   heard(): { readonly status: Status; readonly atMs: number } | undefined
   inFlight(): number
   readonly ask: Ask
   askFeedEnd(nonce: number): void
-  /** Whether the master is to tell pending transactions. */
+  /** Subscribes to a master's pending transactions, or unsubscribes. */
   wantPending(isWanted: boolean): void
-  /** Ends all requests under way as `silent`. Answers that still come are dropped. */
+  /** Resolves all pending requests as `silent`. Responses that arrive later are dropped. */
   giveUp(): void
-  /** Resolves when the stream has ended. */
+  /** Resolves when the connection has closed. */
   readonly ended: Promise<unknown>
   close(): void
 }
 
 export interface LinkEvents {
-  /** After the handshake and before anything else of this stream. Throws a Fault to refuse it. */
+  /**
+   * Called after the handshake, before any other event of this connection. Throw a Fault to reject the
+   * connection.
+   */
   readonly onOpen: (link: Link) => void
   readonly onStatus: (link: Link, status: Status) => void
   readonly onFeedEnd: (nonce: number, next: number, link: Link) => void
-  /** Where it is given, the member is asked for moves of the cluster's head. */
+  /** If set, the link subscribes to moves of the cluster's head. */
   readonly onMove?: (move: HeadMove, link: Link) => void
   readonly onPending?: (link: Link, transactions: readonly PendingTransaction[]) => void
 }
@@ -47,18 +52,22 @@ export interface LinkEvents {
 export interface LinkOptions {
   readonly address: string
   readonly group: string
-  /** Of this end, for the member's log. */
+  /** Name of this end, for the member's log. */
   readonly name: string
   /** An operator gets fewer heartbeats. Default: gateway. */
   readonly role?: 'gateway' | 'operator'
-  /** Undefined where this end does not know its cluster yet. */
+  /** Undefined if this end has not determined its cluster yet. */
   readonly cluster?: string | undefined
   readonly secret: string | undefined
 }
 
 export type LinkParts = { readonly random: Random } & RequestParts & LinkEvents
 
-/** @throws Fault door/*, wire/link, net/lost, net/timeout, and what `onOpen` throws */
+/**
+ * Performs the handshake for the `link` service on `connection` and returns the open link.
+ *
+ * @throws Fault handshake/*, wire/link, net/lost, net/timeout, and whatever `onOpen` throws
+ */
 export function openLink(
   connection: Connection,
   { name, role = 'gateway', cluster, secret, ...place }: LinkOptions,

@@ -19,7 +19,7 @@ function deadlines() {
   return { clock, late, kept, requests, after }
 }
 
-test('each is told when its own time is over, whatever the order in which they were set', async () => {
+test('watchDeadlines calls onDue at each deadline, regardless of insertion order', async () => {
   const { clock, late, after } = deadlines()
   after(1, 300)
   after(2, 100)
@@ -37,7 +37,7 @@ test('each is told when its own time is over, whatever the order in which they w
   assert.deepEqual(late, [2, 3, 4, 1])
 })
 
-test('one that was cleared is never told, and the others still are', async () => {
+test('watchDeadlines skips a deleted request and still expires the others', async () => {
   const { clock, late, kept, requests, after } = deadlines()
   after(1, 100)
   after(2, 200)

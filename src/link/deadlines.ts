@@ -1,14 +1,21 @@
-/** Watches the deadlines of many requests with one timer. Nearly all requests end long before theirs. */
+/**
+ * Tracks the deadlines of many requests with a single timer, since nearly all requests finish long before
+ * theirs.
+ */
 import type { TransientMap } from '#lib/transient-map.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 
 export interface Deadlines {
-  /** Call it with the `dueMs` of each new request. */
+  /** Arms the timer for `dueMs` unless it already fires earlier. Call it for each new request. */
   expect(dueMs: number): void
   close(): void
 }
 
-/** @param onDue must delete the request, or give it a later `dueMs` */
+/**
+ * Calls `onDue` for each entry of `requests` whose `dueMs` has passed.
+ *
+ * @param onDue must delete the request or assign it a later `dueMs`
+ */
 export function watchDeadlines<Request extends { readonly dueMs: number }>(
   requests: TransientMap<number, Request>,
   clock: Clock,

@@ -1,19 +1,26 @@
-/** The members of a cluster that this process may talk to, by role. Members come and go while the process runs. */
+/**
+ * Member directory: the link addresses of a cluster's replicas and masters, which can change while the
+ * process runs.
+ */
 export type MemberRole = 'replica' | 'master'
 
 /** Link addresses of all members, by role. */
 export type Members = Readonly<Record<MemberRole, readonly string[]>>
 
 export interface Directory {
-  /** Calls `changed` with all addresses at once and after each change, until the returned function is called. */
+  /**
+   * Calls `changed` with all addresses of the role, immediately and after each change. Returns a function
+   * that unsubscribes.
+   */
   watch(role: MemberRole, changed: (addresses: readonly string[]) => void): () => void
 }
 
-/** A directory whose members are set from outside: once from options, or again each time that a file changes. */
+/** A directory that is updated from outside: once from options, or whenever a file changes. */
 export interface SettableDirectory extends Directory {
   set(members: Members): void
 }
 
+/** Creates an in-memory directory that starts with the members in `first`. */
 export function createDirectory(first: Members): SettableDirectory {
   const watching = new Map<(addresses: readonly string[]) => void, MemberRole>()
   let members = first

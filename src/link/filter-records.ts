@@ -1,20 +1,21 @@
 /**
- * Messages between gateways and replicas about polled filters. A filter's id never changes, so its read
- * position is kept in a small record. Replicas store these records, because a gateway may stop between two
- * polls. The records travel as JSON in requests that name no head.
+ * Messages between gateways and replicas about polled filters (`eth_newFilter` and its siblings).
+ *
+ * A filter's id never changes, so its read position is kept in a small record. Replicas store these records,
+ * because a gateway may stop between two polls. The records are sent as JSON in requests without a head.
  */
 import type { LimitTable } from '#lib/limit.ts'
 import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
 
 export interface FilterRecord {
   readonly kind: 'blocks' | 'logs' | 'transactions'
-  /** As the user gave it: criteria of logs, or whether transactions are wanted whole. */
+  /** The caller's original parameter: the log criteria, or whether to return full transactions. */
   readonly param: unknown
-  /** The number of delivered answers. Of two records of a filter, the one with more reads is newer. */
+  /** Number of responses delivered. Of two records of a filter, the one with more reads is newer. */
   readonly reads: number
-  /** The head at which the last answer ended. The next one begins there. */
+  /** The head at which the last response ended and the next one starts. */
   readonly from: ServedPlace
-  /** Since that answer. */
+  /** Time since the last response. */
   readonly ageMs: number
 }
 
@@ -28,7 +29,7 @@ export type FilterAsk =
  */
 export type FilterWord = FilterRecord | 'ended' | null
 
-/** Both a gateway and a replica have these. */
+/** Filter limits that gateways and replicas share. */
 export const filterLimits = {
   filterTimeoutMs: {
     value: 10 * 60_000, // geth removes a filter after 5 to 10 minutes

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { decodeToCaller } from '#link/codec/link.ts'
 import { createMoveTeller } from './moves.ts'
 
-test('a caller is told each move once and in order, and nothing before it asks', () => {
+test('MoveSender sends each head move once and in order, and nothing before start', () => {
   const told: number[] = []
   let moves: HeadMove[] = []
   const teller = createMoveTeller(

@@ -1,12 +1,15 @@
-/** Tells one caller each move of the cluster's head once, in order, after it has asked for them. */
+/** Sends the moves of the cluster's head to one subscribed caller, in order and exactly once. */
 import type { Connection } from '#io/net/transport.ts'
 import { encodeToCaller } from '#link/codec/link.ts'
 import type { LinkPortParts } from './server-deps.ts'
 
 export interface MoveTeller {
-  /** Begins with the moves that the port still has. */
+  /** Starts the subscription and sends the moves that the server still retains. */
   begin(): void
-  /** To be called before each status, so that a caller knows the way to every head it hears of. */
+  /**
+   * Sends any new moves. Call it before each status, so that the caller has the path to every head reported
+   * to it.
+   */
   tell(): void
 }
 
@@ -14,7 +17,7 @@ export function createMoveTeller(
   connection: Pick<Connection, 'send'>,
   { moves = () => [] }: Pick<LinkPortParts, 'moves'>,
 ): MoveTeller {
-  /** Position of the last one that was told. */
+  /** Feed position of the last move sent. Undefined until the caller subscribes. */
   let told: number | undefined
   const tell = (): void => {
     if (told === undefined) return

@@ -1,6 +1,8 @@
 /**
- * Answers on their way to one caller: a piece of each in turn while the socket takes more, so a light answer overtakes a big one. A long answer
- * may be ahead of its reader by one window; the caller tells how much the reader has taken.
+ * Send queue for the responses to one caller.
+ *
+ * Pieces are sent round-robin while the socket has capacity, so a small response overtakes a large one. Flow
+ * control keeps a long response at most one window ahead of the bytes that the caller has acknowledged.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { Clock, Timer } from '#io/clock.ts'
@@ -10,16 +12,16 @@ import { PIECE_BYTES_MAX } from '#link/codec/response.ts'
 import { WINDOW_BYTES } from './limits.ts'
 import { type Pieces, streamedPieces, wholePieces } from '#link/streaming/pieces.ts'
 
-/** Limit of bytes queued on the socket. A short answer waits behind at most this many. */
+/** Limit on the bytes queued on the socket. A short response waits behind at most this many. */
 const SOCKET_BYTES_MAX = 256 * 1024
-/** How soon a full socket is tried again. */
+/** Delay before retrying a full socket. */
 const FULL_SOCKET_MS = 1
 
 interface Waiting {
   readonly pieces: Pieces
   readonly bytes: number
   readonly gone: (() => void) | undefined
-  /** Sent, and not yet taken by the reader. */
+  /** Bytes sent but not yet acknowledged. */
   aheadBytes: number
 }
 
@@ -30,14 +32,18 @@ export interface EncodedAnswer {
 
 export interface Outbox {
   answers(): number
-  /** Of whole answers. A stream is made as it leaves. */
+  /**
+   * Returns the total size of buffered responses. Streams do not count, because they are produced as they are
+   * sent.
+   */
   bytes(): number
   /**
-   * @param answer the bytes of its parts in a row
-   * @param gone called once, when the last piece has left or the answer is dropped
+   * Queues a complete response.
+   *
+   * @param onDone called once, when the last piece has been sent or the response is dropped
    */
   add(id: number, answer: EncodedAnswer, gone?: () => void): void
-  /** @param broke called in place of a last piece where the stream breaks off */
+  /** Queues a streamed response. If the stream fails, `onError` is called and no last piece is sent. */
   addStream(
     id: number,
     answer: { readonly head: readonly Uint8Array[]; readonly stream: ByteStream },
@@ -79,7 +85,7 @@ export function createOutbox(connection: Connection, clock: Clock): Outbox {
       else {
         answer.aheadBytes += piece.parts.reduce((sum, { length }) => sum + length, 0)
         waiting.delete(id)
-        waiting.set(id, answer) // to the end of the line: a Map visits it again
+        waiting.set(id, answer) // move to the back of the queue: the Map iterator visits it again
       }
     }
   }

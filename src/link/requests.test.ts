@@ -12,7 +12,7 @@ const idle: Connection = {
   ...{ send() {}, onMessage() {}, onLost() {}, close() {} },
 }
 
-test('a body that does not fit into a message is refused, and the link goes on', async () => {
+test('createRequests rejects a body that exceeds the message size and keeps the link open', async () => {
   const sentBytes: number[] = []
   const connection: Connection = {
     ...idle,
@@ -32,7 +32,7 @@ test('a body that does not fit into a message is refused, and the link goes on',
   assert.equal(sentBytes.length, 1, 'the largest body that is let through fits')
 })
 
-test('requests that end in the middle of their answers leave no bytes behind', async () => {
+test('createRequests releases the buffers of requests that end mid-response', async () => {
   const clock = createVirtualClock()
   const requests = createRequests(idle, { clock, chunks: createChunks(65_536, 16) })
   const bytes = new Uint8Array(PIECE_BYTES_MAX)
@@ -44,7 +44,7 @@ test('requests that end in the middle of their answers leave no bytes behind', a
   }
 })
 
-test('the read for all subscribers goes on while memory is short', () => {
+test('createRequests keeps buffering a shared subscription read under memory pressure', () => {
   const parts = { clock: createVirtualClock(), chunks: createChunks(65_536, 16) }
   const requests = createRequests(idle, { ...parts, memory: { isShort: () => true } })
   const { signal } = new AbortController()
@@ -53,7 +53,7 @@ test('the read for all subscribers goes on while memory is short', () => {
   assert.equal(requests.count(), 1)
 })
 
-test('while memory is short, a long answer is dropped and its sender is told', async () => {
+test('createRequests drops a long response under memory pressure and cancels the request', async () => {
   const sent: Uint8Array[] = []
   const wanted: unknown[] = []
   const requests = createRequests(

@@ -1,6 +1,8 @@
 /**
- * The requests under way on one stream, at the end that asks. Each ends with exactly one outcome, also when its deadline passes, its asker
- * leaves or the stream is lost.
+ * Tracks the pending requests of one link connection on the requesting side.
+ *
+ * Every request resolves with exactly one outcome, even if its deadline passes, its caller aborts or the
+ * connection is lost.
  */
 import type { Burst } from '#chain/block/head-context.ts'
 import type { Chunks } from '#lib/chunks.ts'
@@ -18,41 +20,44 @@ import { WINDOW_BYTES } from './limits.ts'
 
 /** Requests in flight per link. Below the server's limit, so a burst is rejected without a round trip. */
 const REQUESTS_PER_LINK_MAX = 1_000
-/** A body may grow when it is written again for a master. The rest of a message is short. */
+/** Leaves headroom for the envelope. A body can grow when it is re-encoded for a master. */
 const BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536
 const IDS = 4_294_967_296
-/** After this long we check whether the asker still waits. */
+/** A request that is pending for this long counts as slow, and only then is its abort signal watched. */
 export const PATIENCE_MS = 20
 
 export type Outcome =
   | { readonly kind: 'answer'; readonly answer: LinkAnswer }
   | { readonly kind: 'notHeld' }
   | { readonly kind: 'refused'; readonly why: Refusal }
-  /** The stream is lost, or the asker does not wait any more. */
+  /** The connection was lost, or the caller aborted the request. */
   | { readonly kind: 'lost' }
   /** The member stopped responding, and the request was abandoned. */
   | { readonly kind: 'silent' }
   | { readonly kind: 'late' }
 
 /**
- * The caller that waits for an answer. `signal` is expensive to create, so it is read only if the answer is
+ * The caller that waits for a response. `signal` is expensive to create, so it is read only if the request is
  * slow.
  */
 export interface Asker {
   readonly burst?: Burst | undefined
   readonly signal: AbortSignal
-  /** Where the request is traced. */
+  /** Set if the request is traced. */
   readonly traceparent?: string | undefined
   readonly client?: ClientKey
-  /** Present if the user wants to see the route of the request. Each call adds one step. */
+  /** Set if the user requested the route of the request. Each call records one step. */
   readonly explain?: ((step: string) => void) | undefined
-  /** Transactions of this user go to private relays only. */
+  /** If true, this caller's transactions go only to private relays. */
   readonly isPrivate?: boolean | undefined
-  /** One read for all subscribers. Its answer is collected also while memory is short. */
+  /** Marks a read on behalf of all subscribers. Its response is buffered even under memory pressure. */
   readonly isShared?: boolean | undefined
 }
 
-/** Never rejects. A request for a master names no head, and its answer is whole: the gateway reads it. */
+/**
+ * Sends a request and resolves with its outcome; never rejects. A request to a master has no head, and its
+ * response is always buffered, because the gateway reads it.
+ */
 export type Ask = (
   request: {
     readonly head?: LinkHead
@@ -63,7 +68,10 @@ export type Ask = (
   asker: Asker,
 ) => Promise<Outcome>
 
-/** Called once if a request still waits after PATIENCE_MS. `end` cancels the request and gives it another outcome. */
+/**
+ * Called once if a request is still pending after SLOW_REQUEST_MS. `end` cancels the request and resolves it
+ * with another outcome.
+ */
 type OnSlow = (end: (outcome: Outcome) => void) => void
 
 interface Waiting {
@@ -71,22 +79,25 @@ interface Waiting {
   readonly settle: (outcome: Outcome) => void
   readonly asker: Asker
   readonly endsMs: number
-  /** First the end of PATIENCE_MS, then `endsMs`. */
+  /** The next timer event: first the end of SLOW_REQUEST_MS, then `endsMs`. */
   dueMs: number
-  /** A long answer is passed on as it comes. The gateway reads what a master answers, so it needs all of it at once. */
+  /**
+   * Whether a long response may be streamed. False for masters, because the gateway must read their responses
+   * in full.
+   */
   readonly takesStream: boolean
-  /** Set once we have checked whether the asker still waits. */
+  /** Listener on the caller's signal, set once the request has become slow. */
   gone: (() => void) | undefined
 }
 
 export interface RequestParts {
   readonly clock: Clock
   readonly chunks: Chunks
-  /** While memory is short, an answer that would have to be collected ends as `overloaded`. */
+  /** Under memory pressure, a response that would have to be buffered resolves as `overloaded`. */
   readonly memory?: MemoryGuard
 }
 
-/** The requests under way on one stream. */
+/** Creates the table of pending requests for one connection. */
 export function createRequests(connection: Connection, { clock, chunks, memory }: RequestParts) {
   const waiting = new TransientMap<number, Waiting>()
   const collector = createAnswerCollector(chunks)
@@ -109,7 +120,7 @@ export function createRequests(connection: Connection, { clock, chunks, memory }
     collector.drop(id)
     settle(id, outcome)
   }
-  /** Cancels a slow request when its asker leaves. Most requests are answered before this runs. */
+  /** Cancels a slow request when its caller aborts. Most requests complete before this runs. */
   const watch = (id: number, request: Waiting): void => {
     const { signal } = request.asker
     if (signal.aborted) return abandon(id, { kind: 'lost' })
@@ -122,10 +133,10 @@ export function createRequests(connection: Connection, { clock, chunks, memory }
     if (request.gone === undefined && request.endsMs > clock.nowMs()) watch(id, request)
     else abandon(id, { kind: 'late' })
   })
-  /** A long answer is under way until its last piece has come. */
+  /** A streamed response counts as in flight until its last piece has arrived. */
   const count = (): number => waiting.size + streams.count()
   const ask: Ask = (request, asker) => {
-    // The choice of this link may be older than its loss.
+    // The connection may have been lost since this link was chosen.
     if (ended) return Promise.resolve({ kind: 'lost' })
     if (count() >= REQUESTS_PER_LINK_MAX || request.body.length > BODY_BYTES_MAX)
       return Promise.resolve({ kind: 'refused', why: 'overloaded' })
@@ -146,13 +157,13 @@ export function createRequests(connection: Connection, { clock, chunks, memory }
   }
   const collect = (piece: Piece, { isShared }: Asker): LinkAnswer | undefined => {
     const keptBytes = collector.bytesOf(piece.id)
-    // After its last piece an answer may be copied once more.
+    // A response may be copied once more after its last piece.
     if (keptBytes > 0 && !isShared && memory?.isShort(piece.last ? keptBytes : piece.bytes.length)) {
       abandon(piece.id, { kind: 'refused', why: 'overloaded' })
       return undefined
     }
     const answer = collector.add(piece)
-    // The sender may be ahead by one window. A short answer fits into it and needs no acknowledgement.
+    // The sender may be one window ahead. A short response fits into the window and needs no acknowledgement.
     if (answer === undefined && collector.bytesOf(piece.id) > WINDOW_BYTES / 2)
       connection.send(encodeToPort({ kind: 'taken', id: piece.id, bytes: piece.bytes.length }))
     return answer
@@ -164,11 +175,11 @@ export function createRequests(connection: Connection, { clock, chunks, memory }
     ask,
     count,
     endAll,
-    /** The stream is gone: a later request would never be answered. */
+    /** Handles the loss of the connection: pending and later requests resolve as `lost`. */
     end() {
       ended = true
       endAll('lost')
-      streams.breakAll('the link was lost in the middle of an answer')
+      streams.breakAll('link lost during a streamed response')
       deadlines.close()
     },
     take(

@@ -1,4 +1,4 @@
-/** The options and functions that a role gives to its port. */
+/** Options and dependencies that a replica or master passes to its link server. */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { ClientKey } from '#lib/fairness/room.ts'
 import type { Exchange } from '#net/exchange.ts'
@@ -17,12 +17,12 @@ export interface LinkPortOptions {
   /** `host:port` or `unix:PATH`. */
   readonly address: string
   readonly member: Omit<Member, 'recordVersion'>
-  /** Undefined on this machine alone. */
+  /** Shared secret of the handshake. May be undefined only if the address is local to this machine. */
   readonly secret: string | undefined
 }
 
 export type Answered = Answer | { readonly kind: 'notHeld' | 'overloaded' }
-/** The body is lent: it is read before the function returns. */
+/** Handles one request. `body` is borrowed and must be read before the function returns. */
 export type Answering<Head> = (
   body: Uint8Array,
   context: {
@@ -42,7 +42,10 @@ export interface PendingSource {
 }
 
 export interface PendingReader {
-  /** At most PENDING_TOLD_MAX at once. False where they are not sent, because the caller reads too slowly. */
+  /**
+   * Receives at most PENDING_BATCH_MAX transactions. Returns false if they were not sent because the caller
+   * reads too slowly.
+   */
   take(transactions: readonly PendingTransaction[]): boolean
 }
 
@@ -53,24 +56,27 @@ export interface LinkPortParts {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** Of a replica: answers in the view of exactly `head`, or says that this view is not held here. */
+  /** Replicas only: serves a request at exactly `head`, or reports `notHeld` if that head is not readable. */
   readonly answer?: Answering<HeadContext>
-  /** Answers a request that names no head: a master by its client, a replica from the records of filters that it keeps. */
+  /**
+   * Serves a request without a head: a master forwards it to its execution client, and a replica uses its
+   * filter records.
+   */
   readonly forward?: Answering<undefined>
-  /** Answers at the door `state` (link/codec/state-sync.ts). */
+  /** Serves the `state` service (link/codec/state-sync.ts). */
   readonly state?: Exchange | undefined
-  /** What is true now; undefined while there is nothing to serve. */
+  /** Returns the current status, or undefined while there is nothing to serve. */
   readonly status: () => Unsent<ReplicaStatus> | Unsent<MasterStatus> | undefined
   /** Calls back after each change of status, until the returned function is called. */
   readonly onChange: (changed: () => void) => () => void
-  /** Of a replica: one past the last position of the feed, read from it after the call. */
+  /** Replicas only: returns one past the last feed position, as read from the feed after this call. */
   readonly feedEnd?: (() => Promise<number>) | undefined
-  /** Of a replica: the newest moves of the cluster's head, oldest first. */
+  /** Replicas only: returns the most recent moves of the cluster's head, oldest first. */
   readonly moves?: (() => readonly HeadMove[]) | undefined
-  /** Of a master: the pending transactions of its client. */
+  /** Masters only: the pending transactions of the execution client. */
   readonly pending?: PendingSource | undefined
-  /** Undefined where nothing is traced. */
+  /** Undefined if tracing is disabled. */
   readonly tracer?: Tracer | undefined
-  /** Memory is short: nothing new is taken. */
+  /** Returns true under memory pressure, when new requests are rejected. */
   readonly isShort?: () => boolean
 }

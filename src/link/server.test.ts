@@ -64,13 +64,13 @@ async function rig(secret = 'sesame') {
   return { clock, link, statuses, change: () => changed() }
 }
 
-test('a port with a secret greets only callers that know it', async () => {
+test('a link server with a secret rejects callers without that secret', async () => {
   const { link } = await rig()
   for (const wrong of ['', 'sesam', 'sesame ']) await assert.rejects(link(wrong), { code: 'door/secret' })
   assert.equal((await link()).member.name, 'm')
 })
 
-test('an operator gets a third of the heartbeats, and each change at once', async () => {
+test('a link server sends operators every third heartbeat, and each change immediately', async () => {
   const { clock, link, statuses, change } = await rig()
   await link(undefined, 'gateway')
   await link(undefined, 'operator')
@@ -82,7 +82,7 @@ test('an operator gets a third of the heartbeats, and each change at once', asyn
   assert.deepEqual(statuses, { gateway: 31, operator: 11 })
 })
 
-test('a master answers requests without a head, and refuses those that name one', async () => {
+test("a master's link server serves requests without a head and rejects those with one", async () => {
   const { link, clock } = await rig()
   const opened = await link()
   const asker = new AbortController()

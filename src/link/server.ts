@@ -1,6 +1,8 @@
 /**
- * The end of the link that answers, at a replica or a master. It tells each connected caller this member's status on change and at
- * heartbeats, and passes requests on to the role. `caller.ts` has the stream to one caller.
+ * Link server: the responding end of the link, run by a replica or master.
+ *
+ * It accepts connections, passes their requests to the role's handlers, and sends the member's status to
+ * every caller on each change and heartbeat. `caller.ts` handles a single connection.
  */
 import { serveExchange } from '#net/exchange.ts'
 import type { Caller, House } from '#net/handshake-machine.ts'
@@ -19,23 +21,30 @@ const STATE_CONNECTIONS_MAX = 32
 const LINKS_MAX = linkServerLimits.linksMax.value
 
 export interface LinkPort {
-  /** As callers connect to it. */
+  /** The address that callers connect to. */
   readonly address: string
-  /** Takes no new caller and no new request, and says so; running requests go on. */
+  /**
+   * Stops accepting connections and requests, and reports the phase `draining`. Running requests continue.
+   */
   drain(): Draining
-  /** Requests of all callers that run now. */
+  /** Returns the number of running requests of all callers. */
   inFlight(): number
   close(): Promise<void>
 }
 
 export interface Draining {
-  /** No caller can connect any more: another thread may take the address. */
+  /** Resolves when the listener has closed, so that another thread can bind the address. */
   readonly closed: Promise<void>
-  /** Every request has been answered, or its caller is gone. */
+  /** Resolves when every request has been served or its caller has disconnected. */
   readonly done: Promise<void>
 }
 
-/** @throws Fault door/open, net/port-in-use, net/refused */
+/**
+ * Starts a link server on `options.address`. It offers the `link` service, and the `state` service if
+ * `deps.state` is set.
+ *
+ * @throws Fault door/open, net/port-in-use, net/refused
+ */
 export async function openLinkPort(options: LinkPortOptions, parts: LinkPortParts): Promise<LinkPort> {
   const callers = new Set<LinkCaller>()
   const operators = new WeakSet<LinkCaller>()
@@ -73,7 +82,7 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
   const take = (connection: Connection, { name, role, door }: Caller): void => {
     if (door === 'state') return giveState(connection)
     if (callers.size >= LINKS_MAX) {
-      parts.log.warn('a link was refused: there are too many', { caller: name, max: LINKS_MAX })
+      parts.log.warn('rejected link connection: too many connections', { caller: name, max: LINKS_MAX })
       connection.close()
       return
     }

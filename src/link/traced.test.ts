@@ -3,7 +3,7 @@ import test from 'node:test'
 import { concatBytes, utf8 } from '#lib/bytes.ts'
 import { nameOf } from './traced.ts'
 
-test('a span has the name of its method, also if the body is cut inside a character or is no UTF-8', () => {
+test('spanNameOf finds the method even if the body is truncated mid-character or is not UTF-8', () => {
   const start = '{"method":"eth_call","id":"'
   for (const rest of [utf8('é'.repeat(3_000)), utf8(`x${'é'.repeat(3_000)}`), Uint8Array.of(0xff)])
     assert.equal(nameOf(concatBytes(utf8(start), rest)), 'eth_call')

@@ -1,4 +1,7 @@
-/** A span of a member for each request that brings the `traceparent` of its gateway. */
+/**
+ * Distributed tracing on the link server: records a span for each request that carries its gateway's
+ * `traceparent`.
+ */
 import { goText } from '#lib/go-text.ts'
 import type { Tracer } from '#telemetry/tracing/tracer.ts'
 import { methodOf } from '#rpc/method-table.ts'
@@ -9,8 +12,8 @@ import type { Answered, Answering } from './server-deps.ts'
 const LOOKED_AT_BYTES = 4_096
 
 /**
- * The method of a single call, `batch`, or `other`. Unknown methods are `other`, because users could invent
- * any number of names.
+ * Returns the span name for a JSON-RPC body: the method of a single call, `batch`, or `other`. Unknown
+ * methods map to `other`, because callers could invent any number of names.
  */
 export function nameOf(body: Uint8Array): string {
   const text = goText(body.subarray(0, LOOKED_AT_BYTES)).trimStart()
@@ -19,7 +22,10 @@ export function nameOf(body: Uint8Array): string {
   return methodOf(method) === undefined ? 'other' : method
 }
 
-/** The same function, which also ends a span with its answer. */
+/**
+ * Starts a span for the request and wraps `handler` to end it on completion. Returns `handler` itself if the
+ * request is not traced.
+ */
 export function traced<Head>(
   answering: Answering<Head>,
   { traceparent, body: asked }: Pick<LinkRequest, 'traceparent' | 'body'>,
@@ -27,7 +33,7 @@ export function traced<Head>(
 ): Answering<Head> {
   const span = traceparent === undefined ? undefined : tracer?.begin(traceparent)
   if (span === undefined) return answering
-  const name = nameOf(asked) // the body is lent
+  const name = nameOf(asked) // the body is borrowed, so read it now
   const end = (failure?: string): void => span.end({ name, failure, attributes: { 'rpc.system': 'jsonrpc' } })
   const answered = (answer: Answered): Answered => {
     end('kind' in answer ? answer.kind : undefined)

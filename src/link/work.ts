@@ -1,8 +1,11 @@
-/** One request at a port that did not end at once. Its signal and its timer are made on demand: most requests need neither. */
+/**
+ * Context of one request on a link server. Its abort signal and deadline timer are created lazily, because
+ * most requests complete synchronously and need neither.
+ */
 import type { ClientKey } from '#lib/fairness/room.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 
-/** @typeParam Head the head at which a replica answers; undefined at a master */
+/** @typeParam Head the head at which a replica serves the request; undefined on a master */
 export class LinkWork<Head> {
   readonly head: Head
   readonly client: ClientKey
@@ -21,11 +24,12 @@ export class LinkWork<Head> {
     return this.#controller.signal
   }
 
-  /** Keeps the reservation of a large body until its answer is sent. */
+  /** Holds the permit of a large body until its response has been sent, and then calls `release`. */
   keepPlace(leave: () => void): void {
     this.#leave = leave
   }
 
+  /** Transfers the permit: returns its release function, which the caller must then call. */
   takePlace(): (() => void) | undefined {
     const leave = this.#leave
     this.#leave = undefined
@@ -33,7 +37,7 @@ export class LinkWork<Head> {
   }
 
   endWithin(deadlineMs: number, clock: Clock): void {
-    this.#deadline = clock.after(deadlineMs, () => this.abort('the deadline is over'))
+    this.#deadline = clock.after(deadlineMs, () => this.abort('deadline exceeded'))
   }
 
   abort(reason: string): void {

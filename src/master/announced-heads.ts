@@ -1,6 +1,7 @@
 /**
- * The heads that the client has announced. A busy master goes straight to the newest one. It still names the others
- * on its way, because subscribers get the headers and receipts of heads only.
+ * A bounded set of the block hashes that the execution client announced as heads. A busy master skips
+ * straight to the newest head, but still publishes a head event for each announced block on the way, because
+ * subscribers receive headers and receipts only for heads.
  */
 
 /** Announced heads queued for a busy master. The oldest get no head event of their own. */
@@ -14,7 +15,10 @@ export class AnnouncedHeads {
     if (this.#hashes.size > ANNOUNCED_MAX) this.#hashes.delete(this.#hashes.values().next().value as string)
   }
 
-  /** True once for an announcement: a block that returns with its branch is no head again. */
+  /**
+   * Removes `hash` and returns whether it was announced. An announcement counts once, so a block that a reorg
+   * restores is not treated as a head again.
+   */
   take(hash: string): boolean {
     return this.#hashes.delete(hash)
   }

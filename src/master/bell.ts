@@ -1,7 +1,10 @@
-/** Wakes one waiting loop. Rings that come while the loop is busy wake it once, at its next wait. */
+/**
+ * A wake-up signal for a single waiting loop, like Tokio's `Notify`. Notifications that arrive while the loop
+ * is busy are coalesced and wake it once, at its next `wait`.
+ */
 export interface Bell {
   ring(): void
-  /** Resolves at the next ring, or at once if one was not heard yet, or when the signal is aborted. */
+  /** Resolves at the next notification, immediately if one is pending, or when the signal is aborted. */
   hear(signal: AbortSignal): Promise<void>
 }
 

@@ -2,7 +2,9 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createBlockTime } from './block-time.ts'
 
-/** Heads of a chain with a block every `eachMs`, from a client that is as late with them as the test says. */
+/**
+ * Simulates a chain with a block every `eachMs`. The test controls how late the client delivers each head.
+ */
 function chain(eachMs: number, { timestamps = true } = {}) {
   const blockTime = createBlockTime()
   let nowMs = 0
@@ -20,7 +22,7 @@ function chain(eachMs: number, { timestamps = true } = {}) {
 const near = (found: number | undefined, wanted: number): void =>
   assert.ok(Math.abs((found ?? Number.NaN) - wanted) <= wanted / 10, `${found} ms, not ${wanted}`)
 
-test('the block time is that of the heads, however short it is', () => {
+test('BlockTime estimates the interval between heads, however short', () => {
   for (const eachMs of [50, 250, 1_000, 2_000, 12_000]) {
     const { blockTime, heads } = chain(eachMs)
     heads(Math.ceil(30_000 / eachMs), eachMs)
@@ -28,7 +30,7 @@ test('the block time is that of the heads, however short it is', () => {
   }
 })
 
-test('a client that catches up in a burst does not make the chain fast', () => {
+test('BlockTime is not skewed by a burst of heads from a client that catches up', () => {
   const { blockTime, heads } = chain(2_000)
   heads(44, 7)
   assert.equal(blockTime.ms(), undefined, 'nothing is known yet')
@@ -38,7 +40,7 @@ test('a client that catches up in a burst does not make the chain fast', () => {
   near(blockTime.ms(), 2_000)
 })
 
-test('heads that the master itself gives its client are not counted', async () => {
+test('BlockTime ignores heads that the master itself sends to its client', async () => {
   const { blockTime, heads } = chain(1_000)
   await blockTime.without(async () => heads(400, 7))
   assert.equal(blockTime.ms(), undefined)

@@ -1,16 +1,19 @@
 /**
- * Learns the chain's block time from the arrival of heads. A client that catches up sends heads in a burst, which would
- * give a wrong time. So each measurement takes at least a second, and the blocks' own timestamps bound it if they are
- * far enough apart.
+ * Estimates the chain's block time from the arrival of heads, as an exponential moving average. A client that
+ * is catching up delivers heads in bursts, which would skew the estimate. Each sample therefore spans at
+ * least one second, and is clamped by the blocks' timestamps if they are far enough apart.
  */
 import { isBlockTime } from '#chain/header/timestamps.ts'
 
 export interface BlockTime {
-  /** @param head its timestamp in seconds, if it is known */
+  /** Records the arrival of a head. Its `timestamp` is in seconds, if known. */
   headArrived(nowMs: number, head: { readonly number: number; readonly timestamp?: number | undefined }): void
-  /** Heads that come while `work` runs are not counted: the master gives the client its blocks. */
+  /**
+   * Runs `work` and ignores the heads that arrive meanwhile. Used while the master itself sends blocks to the
+   * client.
+   */
   without<T>(work: () => Promise<T>): Promise<T>
-  /** Undefined until heads of a whole stretch were seen. */
+  /** Returns the estimate in milliseconds, or undefined until the first sample is complete. */
   ms(): number | undefined
 }
 
@@ -20,7 +23,7 @@ interface Seen {
   readonly timestamp?: number | undefined
 }
 
-/** Weight of the newest stretch: one missed slot changes little. */
+/** Weight of the newest sample. It is small so that one missed slot barely moves the average. */
 const NEWEST = 0.2
 const STRETCH_MS_MIN = 1_000
 
@@ -52,7 +55,7 @@ export function createBlockTime(): BlockTime {
   }
 }
 
-/** Milliseconds per block. */
+/** Returns the milliseconds per block between two heads. */
 function paceOf(from: Seen, to: Seen): number {
   const blocks = to.number - from.number
   const seen = (to.atMs - from.atMs) / blocks

@@ -1,10 +1,11 @@
 /**
- * Start here. A master has two halves, each in a thread, so that a heavy block never stops its beats. This half, the
- * follower, has the execution client, the feed, the beats and the link. The executor (`execute/executor.ts`) has the
- * EVM and is the only writer of the store.
+ * The follower: a master's main loop, and the place to start reading. A master has two threads, so that a
+ * heavy block never delays its heartbeats. The follower owns the execution client, the feed, the heartbeats
+ * and the link. The executor (`execute/executor.ts`) runs the EVM and is the store's only writer.
  *
- * The follower reads the feed to its end and undoes blocks of the store that are not whole there. Then, for each new
- * head of the client, it fetches the branch, lets the executor prove it, and publishes it.
+ * At startup the follower reads the feed to its end and undoes local blocks whose frames are not complete
+ * there. Then, for each new head of the client, it fetches the branch, has the executor verify it, and
+ * publishes it.
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -48,22 +49,27 @@ import { backToTrusted, ceilingOf, obeyFences } from './disputes/obey.ts'
 import { watchTrust } from './disputes/watch.ts'
 import { watchForks } from './session/next-fork.ts'
 
-/** Time that a stopping master waits until its last records are on the feed. */
+/** How long a stopping master waits for its last records to reach the feed. */
 const FAREWELL_MS_MAX = 2_000
 
 export interface Follower {
-  /** Until the signal is aborted; then says `draining` on the feed and ends.
-   *  @throws Fault master/foreign-client, master/foreign-generation, master/foreign-cluster, master/duplicate-id, master/foreign-chain,
-   *    master/fenced, master/other-agreement, store/foreign, feed/replaced */
+  /**
+   * Runs until the signal is aborted, then publishes the phase `draining` and returns.
+   *
+   * @throws Fault master/foreign-client, master/foreign-generation, master/foreign-cluster,
+   *   master/duplicate-id, master/foreign-chain, master/fenced, master/other-agreement, store/foreign,
+   *   feed/replaced
+   */
   run(signal: AbortSignal): Promise<void>
   phase(): Phase
   readonly maintenance: Maintenance
-  /** Undefined until this master has joined its feed. */
+  /** Returns the function that publishes fences, or undefined until this master has joined its feed. */
   fencing(): Fencing | undefined
-  /** For the link to gateways. */
+  /** The status that the link reports to gateways. */
   readonly standing: OwnFacts
 }
 
+/** Creates a master's follower. It does nothing until `run` is called, which may happen only once. */
 export function createFollower(options: FollowerOptions, given: FollowerCollaborators): Follower {
   const conditions = createMasterConditions(given)
   const parts = { ...given, executor: patientExecutor(given.executor, { clock: given.clock, conditions }) }
@@ -115,7 +121,7 @@ export function createFollower(options: FollowerOptions, given: FollowerCollabor
         setPhase(session, 'draining')
         await Promise.race([session.farewell(), scope.failed, parts.clock.sleep(FAREWELL_MS_MAX)])
       } finally {
-        await scope.close() // throws what the scope failed with, so not 'await using', which would wrap it
+        await scope.close() // not `await using`, which would wrap the error that the scope failed with
       }
     },
   }
@@ -144,7 +150,10 @@ async function follow(
   session.isForDevelopment = isForDevelopment(chain.version)
   const readBack = createReadBack(options.id, parts.random, {
     onAlarm: ({ code, ...facts }) =>
-      parts.log.error('the feed disagrees with itself', { alarm: code, facts: JSON.stringify(facts) }),
+      parts.log.error('fork choice found conflicting records on the feed', {
+        alarm: code,
+        facts: JSON.stringify(facts),
+      }),
     onLease: (effect) => maintenance.take(effect),
   })
   const work = createBell()
@@ -218,10 +227,10 @@ async function follow(
   scope.spawn('poll', (until) => poll(session, publisher, blockTime, until))
   scope.spawn('watch forks', (until) => watchForks(session, until))
   scope.spawn('peer clients', (until) => peerClients(session, readBack.clients, until))
-  scope.spawn('help the client', (until) => helpClient(session, { readBack, frames, blockTime }, until))
+  scope.spawn('engine catch-up', (until) => helpClient(session, { readBack, frames, blockTime }, until))
   scope.spawn('control flushes', (until) => controlFlushes(session, maintenance, until))
   const watched = { readBack, frames: createFeedFrames(link.read), ownNumber: () => walk.head().number }
-  scope.spawn('watch trust', (until) => watchTrust(session, watched, until))
+  scope.spawn('watch agreement', (until) => watchTrust(session, watched, until))
   const obedient = obeyFences(walk, publisher, feed)
   await followHeads(
     session,
@@ -231,11 +240,14 @@ async function follow(
   )
 }
 
-/** Retries until the client answers, without a time limit. Only a foreign client makes it fail. */
+/**
+ * Retries `attempt` after transient client errors, without a time limit. Other errors, such as a chain
+ * mismatch, are thrown.
+ */
 async function patiently<T>(session: Session, ask: () => Promise<T>, signal: AbortSignal): Promise<T> {
   const trouble = logTrouble(session.parts.log, {
-    says: 'the execution client does not say which chain it follows: it is asked again until it does',
-    over: 'the execution client says which chain it follows',
+    says: 'cannot determine the chain of execution client; retrying',
+    over: 'determined the chain of execution client',
   })
   for (;;) {
     signal.throwIfAborted()

@@ -13,7 +13,7 @@ const HASH = `0x${'11'.repeat(32)}`
 const GENESIS = `0x${'22'.repeat(32)}`
 
 for (const trouble of ['hangs', 'refuses every call', 'syncs anew'])
-  test(`a master whose client ${trouble} stops saying that it serves, until the client is well again`, async () => {
+  test(`followHeads leaves the serving phase while the client ${trouble}, and returns to it on recovery`, async () => {
     const clock = createVirtualClock()
     let now = 'is well'
     const call = async (): Promise<unknown> => {
@@ -29,15 +29,15 @@ for (const trouble of ['hangs', 'refuses every call', 'syncs anew'])
     const error = { code: -32005, message: 'rate limit' }
     const client = {
       call,
-      ask: async () => (now === 'refuses every call' ? { error } : { result: await call() }),
+      request: async () => (now === 'refuses every call' ? { error } : { result: await call() }),
     }
     const session = {
       options: { heartbeatMs: 1_000 },
       parts: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
-      ...{ news: createBell(), conditions: new Map(), isForDevelopment: true, phase: 'syncing' },
-      ...{ beatNow() {}, standingChanged() {} },
+      ...{ headChanged: createBell(), conditions: new Map(), isDevNode: true, phase: 'syncing' },
+      ...{ beatNow() {}, statusChanged() {} },
     } as unknown as Session
-    const blockTime = { headArrived() {}, ms: () => undefined } as never
+    const blockTime = { recordHead() {}, ms: () => undefined } as never
     const { signal } = new AbortController()
     void followHeads(
       session,
@@ -45,7 +45,7 @@ for (const trouble of ['hangs', 'refuses every call', 'syncs anew'])
       blockTime,
       signal,
     )
-    void poll(session, { marks() {} } as never, blockTime, signal)
+    void poll(session, { setFinality() {} } as never, blockTime, signal)
     const phases = []
     for (now of ['is well', trouble, 'is well']) {
       await clock.advance(45_000)

@@ -1,7 +1,9 @@
 /**
- * The loops of the follower. `followHeads` handles one head at a time, always the client's newest. `beat` sends beats at a fixed pace. `poll`
- * reads safe and finalized, which have no subscription. It also reads the head, because clients do not announce every one (anvil after a
- * reorganisation, a broken subscription).
+ * The follower's loops:
+ * - `followHeads` processes one head at a time, always the client's newest.
+ * - `sendHeartbeats` publishes heartbeats periodically.
+ * - `pollClient` reads the safe and finalized blocks, which have no subscription. It also reads the head,
+ *   because clients do not announce every one (anvil after a reorg, a broken subscription).
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -17,11 +19,18 @@ import { isOutOfReach } from './source/dev-client.ts'
 import type { Walk } from './client/walk.ts'
 import { lastKnownBlock } from './session/next-fork.ts'
 
-/** Least time between two beats, even with a shorter block time, and between two polls, which take three calls each. */
+/**
+ * Minimum intervals between heartbeats and between polls, however short the block time. A poll costs three
+ * calls.
+ */
 const HEARTBEAT_INTERVAL_MIN_MS = 50
 /** Lower bound of the interval for polling the client's latest, safe and finalized blocks. */
 const POLL_INTERVAL_MIN_MS = 100
 
+/**
+ * Advances the local chain to each new head of the client and updates the master's phase, until the signal is
+ * aborted.
+ */
 export async function followHeads(
   session: Session,
   walk: Pick<Walk, 'advance'>,
@@ -30,14 +39,15 @@ export async function followHeads(
 ): Promise<void> {
   const { client, clock, log, metrics } = session.parts
   const trouble = logTrouble(log, {
-    says: 'a new head could not be followed: the next poll tries again',
-    over: 'heads are followed again',
+    says: 'cannot follow new head of execution client; retrying at the next poll',
+    over: 'following heads of execution client again',
   })
   let failing: { readonly sinceMs: number; readonly lastMs: number } | undefined
   for (let target: BlockRef | undefined; ; ) {
     await session.news.hear(signal)
     if (signal.aborted) return
-    // On a quiet chain no attempt may follow a failure. A much later failure is then a new one.
+    // On a quiet chain a failure may not be followed by another attempt, so a much later failure counts as a
+    // new one.
     const sinceMs =
       failing && clock.nowMs() - failing.lastMs < FOLLOW_FAILURE_TIMEOUT_MS ? failing.sinceMs : undefined
     failing = undefined
@@ -50,7 +60,7 @@ export async function followHeads(
     try {
       const latest = await fetchHead(client)
       if (latest === undefined)
-        throw new Fault('master/client-error', 'the execution client has no newest block')
+        throw new Fault('master/client-error', 'the execution client returned no latest block')
       target = latest
       const settled = session.settledHead
       if (settled !== undefined && sameBlock(latest, settled)) continue
@@ -63,7 +73,7 @@ export async function followHeads(
       const reached = await walk.advance(known, signal)
       const outcome = reached === 'reached' && known !== latest ? 'refused' : reached
       if (outcome === 'left') {
-        failed() // usually the client went elsewhere meanwhile, but one that syncs anew stays there for hours
+        failed() // usually a reorg, but a client that resyncs from scratch stays in this state for hours
         continue
       }
       if (outcome === 'gap' || outcome === 'held') {
@@ -82,8 +92,9 @@ export async function followHeads(
         failed()
         continue
       }
-      // A block that cannot be decoded stays so (anvil's impersonated transactions have no signature): wait for another head.
-      log.error('the client gives a block that is none', { reason: messageOf(thrown) })
+      // Retrying cannot fix an undecodable block (anvil's impersonated transactions have no signature), so
+      // wait for another head.
+      log.error('cannot decode block from execution client', { reason: messageOf(thrown) })
       metrics.blocksRejected.add(1)
       session.conditions.set('master/block-refused', true)
       if (target !== undefined) session.settledHead = target
@@ -92,7 +103,7 @@ export async function followHeads(
   }
 }
 
-/** Sends beats at the configured interval, or every half block time if that is shorter. */
+/** Sends heartbeats at the configured interval, or every half block time if that is shorter. */
 export async function beat(
   session: Session,
   publisher: Publisher,
@@ -106,13 +117,16 @@ export async function beat(
   }
 }
 
-/** The option, or half a block time if that is shorter. */
+/** Returns the heartbeat interval, or half the block time if that is shorter, with `minMs` as its floor. */
 function pauseMs(session: Session, blockTime: BlockTime, minMs: number): number {
   const half = (blockTime.ms() ?? Number.POSITIVE_INFINITY) / 2
   return Math.min(session.options.heartbeatMs, Math.max(half, minMs))
 }
 
-/** A master without its client cannot lead. Its beats say `syncing` until the client is back. */
+/**
+ * Builds this master's heartbeat. A master cannot lead without its client, so it reports `syncing` while
+ * disconnected.
+ */
 export function beatOf(session: Session, version: string): Beat {
   const away = session.phase === 'serving' && !session.parts.client.connected()
   const phase =
@@ -126,6 +140,7 @@ export function beatOf(session: Session, version: string): Beat {
   return { kind: 'beat', phase, head, client, ...(forks.length > 0 && { forks }) }
 }
 
+/** Polls the client's latest, safe and finalized blocks until the signal is aborted. */
 export async function poll(
   session: Session,
   publisher: Publisher,
@@ -146,10 +161,11 @@ export async function poll(
       }
     } catch (thrown) {
       if (signal.aborted || !isClientTrouble(thrown)) throw thrown
-      log.debug('the client could not be polled', { reason: messageOf(thrown) })
-      if (isTimeout(thrown)) session.news.ring() // a client that hangs announces no head
+      log.debug('cannot poll execution client', { reason: messageOf(thrown) })
+      if (isTimeout(thrown)) session.news.ring() // a hung client announces no heads
     }
-    // Only a call shows that a client hangs. Two polls a beat show it within two seconds on a slow chain too.
+    // Only a call reveals a hung client. Two polls per heartbeat detect one within two seconds, even on a
+    // slow chain.
     const halfBeatMs = Math.max(POLL_INTERVAL_MIN_MS, session.options.heartbeatMs / 2)
     await clock.sleep(Math.min(halfBeatMs, pauseMs(session, blockTime, POLL_INTERVAL_MIN_MS)), signal)
   }

@@ -30,7 +30,7 @@ function port(secret?: string) {
   }
 }
 
-test('every process may see that the master lives and its metrics', async () => {
+test('/live and /metrics need no authentication', async () => {
   metrics.framesPublished.add(3)
   const get = (target: string) => port('sesame')('GET', target)
   assert.match((await get('/metrics')).text, /^drover_master_frames_published_total 3$/m)
@@ -38,13 +38,13 @@ test('every process may see that the master lives and its metrics', async () => 
   assert.equal((await get('/ready')).status, 503)
 })
 
-test('JSON-RPC is answered nowhere on this port, and a starting master refuses a wish of maintenance', async () => {
+test('the admin server serves no JSON-RPC, and rejects maintenance requests during startup', async () => {
   assert.equal((await port()('POST', '/')).status, 404)
   assert.equal((await port()('PUT', '/')).status, 405)
   for (const method of ['POST', 'GET']) assert.equal((await port()(method, '/maintenance')).status, 503)
 })
 
-test('an operator proves the secret for one request, and the proof fits no other and no second one', async () => {
+test("an operator's proof of the secret is valid once, and only for its own request", async () => {
   const ask = port('sesame')
   const target = '/maintenance'
   const prove = async (secret: string, body = '{}'): Promise<Record<string, string>> => {
@@ -72,7 +72,7 @@ test('an operator proves the secret for one request, and the proof fits no other
   assert.equal((await ask('POST', target, { authorization: 'Bearer sesame' })).status, 401)
 })
 
-test('the oldest nonce is dropped when too many wait for their proofs', async () => {
+test('the admin server evicts the oldest nonce when too many are outstanding', async () => {
   const ask = port('sesame')
   const request = { method: 'POST', target: '/maintenance', body: utf8('{}') }
   const challenges: (string | undefined)[] = []
@@ -85,7 +85,7 @@ test('the oldest nonce is dropped when too many wait for their proofs', async ()
   assert.equal(await statusWith(challenges[0]), 401)
 })
 
-test('a fence is refused with the content types that any web page can send', async () => {
+test('/fence rejects the content types that a web page can send', async () => {
   const statusWith = async (headers: Record<string, string>): Promise<number> =>
     (await port()('POST', '/fence', headers, '{"master":"m2","from":1}')).status
   for (const type of ['text/plain', 'application/x-www-form-urlencoded', 'multipart/form-data'])
@@ -94,14 +94,14 @@ test('a fence is refused with the content types that any web page can send', asy
   assert.equal(await statusWith({ 'content-type': 'application/json' }), 503, 'the master is starting')
 })
 
-test('a master publishes a fence of another master, but none of itself', async () => {
+test('a master publishes a fence for another master, but not for itself', async () => {
   const said: unknown[] = []
   const fencing = fencingBy('m1', {
     readBack: { trust: () => ({ whyNotFence: () => undefined }) } as unknown as ReadBack,
     publisher: { say: async (body) => said.push(body) > 0 },
   })
   const fence = { kind: 'fence', master: 'm2', from: 1 } as const
-  assert.match((await fencing({ ...fence, master: 'm1' })) ?? '', /m1 itself/)
+  assert.match((await fencing({ ...fence, master: 'm1' })) ?? '', /m1 cannot fence itself/)
   assert.equal(await fencing(fence), undefined)
   assert.deepEqual(said, [fence])
 })

@@ -1,6 +1,6 @@
 /**
- * The master's HTTP port. Every process may read /live, /ready and /metrics. /maintenance and /fence are for
- * operators, who prove the secret of the cluster if there is one.
+ * The master's HTTP admin server. `/live`, `/ready` and `/metrics` are public. `/maintenance` and `/fence`
+ * are for operators, who must prove that they know the cluster secret, if there is one.
  */
 import { createRequestGuard } from '#net/admin-auth.ts'
 import { type HttpHandler, type HttpRequest, type HttpResponse, plain } from '#io/net/http.ts'
@@ -18,7 +18,11 @@ export interface OperatorPortParts {
   readonly fencing: () => Fencing | undefined
 }
 
-/** @param secret undefined on this machine alone */
+/**
+ * Creates the HTTP handler of the master's admin server.
+ *
+ * @param secret the cluster secret, or undefined if the server listens only locally
+ */
 export function createOperatorPort(secret: string | undefined, parts: OperatorPortParts): HttpHandler {
   const guard = createRequestGuard(secret, parts.random)
   return async (request) => {
@@ -40,4 +44,7 @@ function page(
   return path === '/metrics' ? metricsResponse(parts.renderMetrics) : undefined
 }
 
-const NO_PAGE = plain(404, 'here are GET /live, /ready, /metrics and /maintenance. JSON-RPC is at a gateway')
+const NO_PAGE = plain(
+  404,
+  'not found: this port serves GET /live, /ready, /metrics and /maintenance. Send JSON-RPC to a gateway',
+)

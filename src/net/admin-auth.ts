@@ -1,7 +1,9 @@
 /**
- * Proof of the cluster's secret for single HTTP requests of operators. The host answers a request without a proof with 401 and a nonce. The
- * caller sends it again with the nonce and a MAC over nonce, method, target and body. Neither end sends the secret, and a recorded request is
- * worth nothing: each nonce counts once.
+ * Challenge-response authentication of operators' HTTP requests with the cluster secret.
+ *
+ * The server responds to an unauthenticated request with 401 and a nonce. The caller repeats the request with
+ * the nonce and a MAC over the nonce, method, target and body. Neither end sends the secret, and each nonce
+ * is valid only once, so a recorded request cannot be replayed.
  */
 import { toHex, tryFromHex, utf8 } from '#lib/bytes.ts'
 import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
@@ -13,9 +15,16 @@ export const NONCES_MAX = 4_096
 
 type Signed = Pick<HttpRequest, 'method' | 'target' | 'body'>
 
-/** @returns the refusal; undefined where the request has proved the secret, or there is none */
+/**
+ * Authenticates a request. Returns a 401 response, or undefined if the request is authentic or no secret is
+ * configured.
+ */
 export type RequestGuard = (request: HttpRequest) => HttpResponse | undefined
 
+/**
+ * Creates a guard that issues nonces and verifies the MACs of requests. Without a secret it admits every
+ * request.
+ */
 export function createRequestGuard(secret: string | undefined, random: Random): RequestGuard {
   const given = new Set<string>()
   const giveNonce = (): string => {
@@ -33,15 +42,16 @@ export function createRequestGuard(secret: string | undefined, random: Random): 
     return {
       status: 401,
       headers: { 'content-type': 'text/plain', 'www-authenticate': `${SCHEME} ${giveNonce()}` },
-      body: isProof ? 'the secret is wrong' : 'prove the secret of the cluster',
+      body: isProof ? 'the secret is wrong' : 'authentication with the cluster secret is required',
     }
   }
 }
 
 /**
- * The header `authorization` for a request that was answered with 401.
- * @param challenge the header `www-authenticate` of that answer
- * @returns undefined where the host asks for another kind of proof
+ * Computes the `authorization` header with which to repeat a request after a 401.
+ *
+ * @param challenge the `www-authenticate` header of that response
+ * @returns undefined if the server requests a different authentication scheme
  */
 export function proveRequest(
   challenge: string | null | undefined,

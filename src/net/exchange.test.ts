@@ -12,7 +12,7 @@ import { listenAtDoor } from './listen.ts'
 
 const address = '127.0.0.1:1'
 const never: Exchange = () => new Promise(() => {})
-/** Messages travel by themselves, whatever the time of the members is. */
+/** The network's clock. Messages are delivered regardless of the members' virtual time. */
 const NETWORK = {
   ...createVirtualClock(),
   after: (_: number, fire: () => void) => (setImmediate(fire), { cancel() {} }),
@@ -35,26 +35,26 @@ async function connected(answer: Exchange, secret = 'right') {
   return { ask, closing, ...parts }
 }
 
-test("a host's fault refuses one request, and the next one is answered", async () => {
+test('a Fault in the server fails one request, and the next one is served', async () => {
   const { ask } = await connected(async (request) => {
     if (request[0] === 0) throw new Fault('copy/not-now', 'later')
     return request.toReversed()
   })
   await assert.rejects(ask(Uint8Array.of(0)), {
     code: 'door/refused-request',
-    message: `${address} says: later`,
+    message: `${address} rejected the request: later`,
   })
   assert.deepEqual(await ask(Uint8Array.of(1, 2)), Uint8Array.of(2, 1))
 })
 
-test('after a timeout no request is sent, so a late response is never taken for another', async () => {
+test('an exchange sends nothing after a timeout, so a late response is never mismatched', async () => {
   const { ask, clock } = await connected(never)
   const late = assert.rejects(ask(Uint8Array.of(1)), { code: 'net/timeout' })
   await Promise.all([late, clock.advance(REQUEST_TIMEOUT_MS)])
   await assert.rejects(ask(Uint8Array.of(2)), { code: 'net/timeout' })
 })
 
-test('a request ends with its signal, and a caller that does not wait is cut off', async () => {
+test('a request ends with its signal, and a caller that pipelines is disconnected', async () => {
   const [first, second] = [await connected(never), await connected(never)]
   const asked = first.ask(Uint8Array.of(1))
   first.closing.abort()
@@ -63,5 +63,5 @@ test('a request ends with its signal, and a caller that does not wait is cut off
   await assert.rejects(second.ask(Uint8Array.of(2)), { code: 'net/lost' })
 })
 
-test("state is given only with the cluster's secret", () =>
+test('openExchange requires the cluster secret', () =>
   assert.rejects(connected(never, 'wrong'), { code: 'door/secret' }))

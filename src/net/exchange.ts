@@ -1,6 +1,8 @@
 /**
- * The door `state`: one request of bytes, then its response, then the next. It is for bulk work in the background,
- * and shares the address of a member's link. A response is a zero byte and the result, or a one and the reason of a refusal.
+ * The request-response protocol of the `state` service, for bulk transfers in the background. It carries one
+ * request at a time and shares the address of a member's link.
+ *
+ * A response is a zero byte followed by the result, or a one followed by the reason for a rejection.
  */
 import { releaseIfLong, utf8 } from '#lib/bytes.ts'
 import { goText } from '#lib/go-text.ts'
@@ -16,12 +18,17 @@ export const REQUEST_TIMEOUT_MS = 30_000
 /** Largest request, which may contain a whole block. */
 const REQUEST_BYTES_MAX = 16 << 20
 
-/** One call at a time. The caller owns the result. A Fault of the host reaches the caller as door/refused-request. */
+/**
+ * Sends a request and returns its result, which the caller owns. One call at a time. A Fault in the server
+ * reaches the caller as door/refused-request.
+ */
 export type Exchange = (request: Uint8Array) => Promise<Uint8Array>
 
 /**
- * The connection lasts until the signal is aborted, or until a request times out.
- * @throws Fault door/*, net/unreachable, net/timeout, net/lost; so does the exchange
+ * Connects to a member and performs the handshake. The connection lasts until the signal is aborted or a
+ * request times out.
+ *
+ * @throws Fault door/*, net/unreachable, net/timeout, net/lost. The returned function can throw these too.
  */
 export async function openExchange(
   { address, ...call }: Omit<Call, 'door' | 'versions'> & { readonly address: string },
@@ -36,7 +43,7 @@ export async function openExchange(
     waiting?.reject(ended)
     connection.close()
   }
-  const lose = (): void => end('net/lost', 'is not connected any more')
+  const lose = (): void => end('net/lost', 'is no longer connected')
   if (signal.aborted) lose()
   else signal.addEventListener('abort', lose, { once: true })
   const take = (): void => {
@@ -47,15 +54,22 @@ export async function openExchange(
   return async (request) => {
     if (ended !== undefined) throw ended
     waiting = Promise.withResolvers()
-    const timer = parts.clock.after(REQUEST_TIMEOUT_MS, () => end('net/timeout', 'did not answer in time'))
+    const timer = parts.clock.after(REQUEST_TIMEOUT_MS, () => end('net/timeout', 'did not respond in time'))
     connection.send(request)
     const response = await waiting.promise.finally(() => timer.cancel())
     if (response[0] === RESULT) return response.subarray(1)
-    throw new Fault('door/refused-request', `${address} says: ${goText(response.subarray(1))}`, { address })
+    throw new Fault(
+      'door/refused-request',
+      `${address} rejected the request: ${goText(response.subarray(1))}`,
+      { address },
+    )
   }
 }
 
-/** Answers a caller that has greeted. A caller that asks again before it has read its response is cut off. */
+/**
+ * Serves requests on a connection that has completed the handshake. A caller that sends a request before it
+ * has read the previous response is disconnected.
+ */
 export function serveExchange(connection: Connection, answer: Exchange): void {
   let isBusy = false
   const respond = async (request: Uint8Array): Promise<void> => {

@@ -1,7 +1,9 @@
 /**
- * Bytes of the handshake at every door between processes of a cluster (docs/handshake.md). Four messages go to and fro: hello, challenge,
- * proof, welcome; either end refuses instead of answering. Each message is one byte of kind and fields with their lengths before them, so
- * that a transcript has one reading. Both ends prove that they know the cluster's secret, and neither sends it.
+ * The wire format of the handshake between the processes of a cluster (docs/handshake.md).
+ *
+ * There are four messages: hello, challenge, proof and welcome. Either end may send a rejection instead of
+ * its next message. Each message is a kind byte followed by length-prefixed fields, so a transcript is
+ * unambiguous. Both ends prove that they know the cluster secret without sending it.
  */
 import { concatBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -18,7 +20,7 @@ export interface Hello {
   readonly role: string
   /** For logs. */
   readonly name: string
-  /** Empty where the caller does not know its cluster yet. */
+  /** Empty if the caller does not know its cluster yet. */
   readonly cluster: string
   readonly door: string
   readonly versions: Versions
@@ -29,15 +31,15 @@ export interface Welcome {
   readonly kind: 'welcome'
   readonly mac: Uint8Array
   readonly name: string
-  /** Empty where the host does not know its cluster yet. */
+  /** Empty if the server does not know its cluster yet. */
   readonly cluster: string
-  /** The first words of the door's own protocol. */
+  /** The first message of the service's own protocol. */
   readonly about: Uint8Array
 }
 
 export type HandshakeMessage =
   | Hello
-  /** `version`: the newest one that both ends speak. */
+  /** `version` is the newest one that both ends support. */
   | { readonly kind: 'challenge'; readonly version: number; readonly nonce: Uint8Array }
   | { readonly kind: 'proof'; readonly mac: Uint8Array }
   | Welcome
@@ -69,7 +71,11 @@ function fieldsOf(message: HandshakeMessage): readonly Uint8Array[] {
   }
 }
 
-/** @throws Fault door/protocol, door/version */
+/**
+ * Decodes one handshake message.
+ *
+ * @throws Fault door/protocol, door/version
+ */
 export function decodeHandshake(bytes: Uint8Array): HandshakeMessage {
   const fields = new Fields(bytes)
   const message = messageFrom(fields, KINDS[bytes[0] ?? KINDS.length])
@@ -102,7 +108,7 @@ function helloFrom(fields: Fields): Hello {
   if (!isWithin(theirs, HANDSHAKE_VERSIONS))
     throw new Fault(
       'door/version',
-      `the caller's handshake has version ${theirs}, the host speaks ${rangeText(HANDSHAKE_VERSIONS)}: upgrade the older one`,
+      `the caller uses handshake version ${theirs}, but the server supports ${rangeText(HANDSHAKE_VERSIONS)}: upgrade the older one`,
       { theirs, ours: HANDSHAKE_VERSIONS },
     )
   return {
@@ -117,10 +123,13 @@ function helloFrom(fields: Fields): Hello {
 }
 
 /**
- * Proves that one end knows the secret, in this conversation alone. The key has a fixed length and stands first, which makes a sound MAC of
- * a sponge hash. The name of the side keeps a proof from passing as the other side's. The transcript holds both nonces, so a recorded proof
- * fits no other conversation.
- * @param transcript all messages before this proof, then the fields that it vouches for
+ * Computes the MAC with which one end proves that it knows the secret.
+ *
+ * The key has a fixed length and comes first, which makes a sound MAC from a sponge hash. The side's name
+ * prevents reflecting a proof back to its sender. The transcript contains both nonces, so a proof cannot be
+ * replayed in another session.
+ *
+ * @param transcript all messages before this proof, then the fields that it authenticates
  */
 export function proofOf(
   side: 'caller' | 'host' | 'operator',
@@ -131,7 +140,7 @@ export function proofOf(
   return keccak256(concatBytes(key, utf8(side), ...transcript))
 }
 
-/** Takes the same time for every pair of proofs. */
+/** Compares two proofs in constant time. */
 export function isSameProof(a: Uint8Array, b: Uint8Array): boolean {
   let difference = a.length ^ b.length
   for (let i = 0; i < MAC_BYTES; i++) difference |= (a[i] ?? 0) ^ (b[i] ?? 0)
@@ -145,11 +154,16 @@ function u16(value: number): Uint8Array {
 export function malformed(): Fault<'door/protocol'> {
   return new Fault(
     'door/protocol',
-    'the other end does not greet as a process of this release of Drover does: check the address and both releases',
+    'invalid handshake: the peer is not a Drover process of a compatible release. Check the address and both releases',
   )
 }
 
-/** @throws Fault door/protocol where the bytes are no UTF-8, or would steer the terminal that shows them in a log */
+/**
+ * Decodes text from an untrusted peer.
+ *
+ * @throws Fault door/protocol if the bytes are not UTF-8, or contain control characters that could manipulate
+ *   a terminal that displays the log
+ */
 export function textFrom(bytes: Uint8Array): string {
   let text: string
   try {

@@ -31,7 +31,11 @@ interface Talk {
   readonly caller: Caller | undefined
 }
 
-/** Lets both ends talk until they are done. @param onTheWay may change the message of that place */
+/**
+ * Runs both ends until the handshake is done.
+ *
+ * @param tamper may alter the message at each index
+ */
 function talk(
   { calling = call, hosting = house }: { readonly calling?: Call; readonly hosting?: House } = {},
   onTheWay: (message: Uint8Array, place: number) => Uint8Array = (message) => message,
@@ -55,7 +59,7 @@ function talk(
   return { said, host, caller }
 }
 
-test('both ends learn of each other, and speak the newest version that both know', () => {
+test('the handshake exchanges identities and negotiates the newest common version', () => {
   const { said, host, caller } = talk()
   assert.deepEqual(caller, { role: 'replica', name: 'r1', cluster: 'herd', door: 'feed', version: 4 })
   assert.deepEqual(host, {
@@ -69,33 +73,38 @@ test('both ends learn of each other, and speak the newest version that both know
 
 for (const [why, ends, code, text] of [
   ['another secret', { calling: { ...call, secret: 'a guess' } }, 'door/secret', /^wrong secret/],
-  ['no secret', { calling: { ...call, secret: undefined } }, 'door/secret', /^no secret: the host has one/],
   [
-    'a secret for a host without one',
+    'no secret',
+    { calling: { ...call, secret: undefined } },
+    'door/secret',
+    /^no secret: the server requires one/,
+  ],
+  [
+    'a secret for a server without one',
     { hosting: { ...house, doors: { feed: { versions: call.versions, secret: undefined } } } },
     'door/secret',
-    /the host none/,
+    /the server has none/,
   ],
   [
-    'versions that the host does not speak',
+    'versions that the server does not support',
     { calling: { ...call, versions: { from: 5, to: 6 } } },
     'door/version',
-    /upgrade the older one, r1 speaks 5–6, the feed host 2–4/,
+    /upgrade the older one, r1 supports 5–6, the feed host 2–4/,
   ],
   ['another cluster', { calling: { ...call, cluster: 'flock' } }, 'door/cluster', /r1 belongs to flock/],
-  ['a door that is not there', { calling: { ...call, door: 'trim' } }, 'door/absent', /--trim-secret/],
+  ['an unknown service', { calling: { ...call, door: 'trim' } }, 'door/absent', /--trim-secret/],
 ] as const)
-  test(`a caller with ${why} is refused, and the message says what to do`, () => {
+  test(`the server rejects a caller with ${why}, with an actionable message`, () => {
     assert.throws(() => talk(ends), { code, message: text })
   })
 
-test('a recorded conversation opens no second one, and no end takes its own proof for the other’s', () => {
+test('the handshake rejects a replayed session and a reflected proof', () => {
   const { said } = talk()
   const again = hostGreeting(house, nonce(3))
   again.take(said[0] as Uint8Array)
   assert.throws(() => again.take(said[2] as Uint8Array), { code: 'door/secret' })
 
-  // A false host has no secret, so it sends the caller's proof back in its welcome.
+  // An impostor has no secret, so it reflects the caller's proof in its welcome.
   const caller = callerGreeting(call, nonce(1))
   const proof = caller.take(said[1] as Uint8Array).reply as Uint8Array
   const welcome = (said[3] as Uint8Array).slice()
@@ -103,12 +112,12 @@ test('a recorded conversation opens no second one, and no end takes its own proo
   assert.throws(() => caller.take(welcome), { code: 'door/secret' })
 })
 
-test('a stranger cannot steer the terminal that shows the log', () => {
+test('the handshake rejects names with terminal control characters', () => {
   const name = '\u001b[2Jall is well'
   assert.throws(() => talk({ calling: { ...call, name } }), { code: 'door/protocol' })
 })
 
-test('a message that is changed on its way, in any byte, ends the greeting', () => {
+test('the handshake fails if any byte of any message is altered', () => {
   const { said } = talk()
   const places = said.flatMap(({ length }, place) => Array.from({ length }, (_, at) => ({ place, at })))
   fc.assert(

@@ -1,8 +1,10 @@
 /**
- * Both ends of the handshake as step machines: each takes a message and gives the one to send back, until the
- * greeting is done. A fault ends the greeting; the driver (`handshake.ts`) reports it to the other end. The
- * caller proves the secret first, so that an attacker who connects gets no proof for an offline dictionary
- * attack.
+ * Both sides of the handshake as I/O-free state machines. Each consumes a message and returns the reply,
+ * until the handshake is complete. A Fault aborts it, and the driver (`handshake.ts`) reports that to the
+ * peer.
+ *
+ * The caller proves the secret first, so that an attacker who connects obtains no proof for an offline
+ * dictionary attack.
  */
 import { Fault } from '#lib/fault.ts'
 import {
@@ -19,19 +21,27 @@ import { isWithin, rangeText, type Versions } from './versions.ts'
 
 export type Role = 'master' | 'replica' | 'gateway' | 'operator' | 'control' | 'member'
 /**
- * `feed`: append to and read a feed. `trim`: drop its oldest records, too. `link`: ask a replica or a master. `state`: take
- * a replica's state, or learn a master's way to it. `control`: use the control store, or be a member of it.
- * `overlay`: gossip with a member of the overlay. `flip`: get read grants from a gateway.
+ * The named endpoints that a caller can request in the handshake. These strings are part of the wire
+ * protocol.
+ *
+ * - `feed`: append to and read a feed.
+ * - `trim`: the same, and drop its oldest records.
+ * - `link`: send requests to a replica or a master.
+ * - `state`: fetch state from a replica, or learn from a master how to reach it.
+ * - `control`: use the control store, or be a member of it.
+ * - `overlay`: gossip with a member.
+ * - `flip`: obtain read leases from a gateway.
  */
 export type Door = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'overlay' | 'flip'
 
 /** The identity that one end presents to the other. */
 export interface Own {
   readonly name: string
-  /** Undefined where this end does not know its cluster yet. */
+  /** Undefined if this end does not know its cluster yet. */
   readonly cluster?: string | undefined
 }
 
+/** The caller's identity, and the service that it requests. */
 export interface Call extends Own {
   readonly role: Role
   readonly door: Door
@@ -39,10 +49,10 @@ export interface Call extends Own {
   readonly secret: string | undefined
 }
 
-/** A process with doors. A door that is not in `doors` is not there. */
+/** A server's identity, and the services that it offers. */
 export interface House extends Own {
   readonly doors: { readonly [D in Door]?: DoorTerms | undefined }
-  /** The first words of the door's own protocol, at most 3 KiB. */
+  /** Returns the first message of the service's own protocol, at most 3 KiB. */
   about(door: Door, version: number): Uint8Array
 }
 
@@ -51,6 +61,7 @@ export interface DoorTerms {
   readonly secret: string | undefined
 }
 
+/** What the server knows about the caller after the handshake. */
 export interface Caller {
   readonly role: string
   readonly name: string
@@ -59,6 +70,7 @@ export interface Caller {
   readonly version: number
 }
 
+/** What the caller knows about the server after the handshake. */
 export interface Host {
   readonly name: string
   readonly cluster: string | undefined
@@ -67,12 +79,17 @@ export interface Host {
 }
 
 export interface Greeting<Other> {
-  /** Of the end that speaks first. */
+  /** The opening message. Only the caller has one. */
   readonly first?: Uint8Array
-  /** @throws Fault door/* */
+  /**
+   * Consumes the peer's next message. `other` is set once the handshake is complete.
+   *
+   * @throws Fault door/*
+   */
   take(bytes: Uint8Array): { readonly reply?: Uint8Array; readonly other?: Other }
 }
 
+/** Creates the caller's state machine. */
 export function callerGreeting(call: Call, nonce: Uint8Array): Greeting<Host> {
   const { role, name, door, versions, secret } = call
   const hello = encodeHandshake({
@@ -96,13 +113,14 @@ export function callerGreeting(call: Call, nonce: Uint8Array): Greeting<Host> {
       if (!isSameProof(message.mac, proofOf('host', secret, [...transcript, vouchedFor(message)])))
         throw new Fault(
           'door/secret',
-          'the host does not know the secret of this cluster: check the address, and give both ends the same --secret',
+          'the server does not know the secret of this cluster: check the address, and set the same --secret on both ends',
         )
       return { other: { name: message.name, cluster: known(message.cluster), version, about: message.about } }
     },
   }
 }
 
+/** Creates the server's state machine. */
 export function hostGreeting(house: House, nonce: Uint8Array): Greeting<Caller> {
   let begun: { readonly hello: Hello; readonly version: number; readonly terms: DoorTerms } | undefined
   const transcript: Uint8Array[] = []
@@ -133,7 +151,7 @@ export function hostGreeting(house: House, nonce: Uint8Array): Greeting<Caller> 
   }
 }
 
-/** The fields of a welcome beside its proof, as bytes. */
+/** Encodes the fields of a welcome that its MAC covers. */
 function vouchedFor({ name, cluster, about }: Omit<Welcome, 'kind' | 'mac'>): Uint8Array {
   return encodeHandshake({ kind: 'welcome', mac: new Uint8Array(), name, cluster, about })
 }
@@ -150,7 +168,7 @@ function termsFor({ door }: Hello, house: House): DoorTerms {
     door === 'trim' ? '. To let operators trim a feed, start the feed host with --trim-secret' : ''
   throw new Fault(
     'door/absent',
-    `${house.name} has no door "${door}", only ${there}: check the address${toTrim}`,
+    `${house.name} has no service "${door}", only ${there}: check the address${toTrim}`,
     { door },
   )
 }
@@ -160,7 +178,7 @@ function newestCommon({ door, name, versions }: Hello, ours: Versions, ourName: 
   if (version >= versions.from && version >= ours.from) return version
   throw new Fault(
     'door/version',
-    `no common version of the door "${door}": upgrade the older one, ${name} speaks ${rangeText(versions)}, ${ourName} ${rangeText(ours)}`,
+    `no common version of the service "${door}": upgrade the older one, ${name} supports ${rangeText(versions)}, ${ourName} ${rangeText(ours)}`,
     { theirs: versions, ours },
   )
 }
@@ -169,11 +187,14 @@ function checkProof(mac: Uint8Array, transcript: readonly Uint8Array[], secret: 
   if (isSameProof(mac, proofOf('caller', secret, transcript))) return
   const hasNone = isSameProof(mac, proofOf('caller', undefined, transcript))
   const why = hasNone
-    ? 'no secret: the host has one. Give the caller the same'
+    ? 'no secret: the server requires one. Set the same secret on the caller'
     : secret === undefined
-      ? 'the caller has a secret, and the host none. Give both the same'
-      : 'wrong secret: give both ends the same'
-  throw new Fault('door/secret', `${why} (--secret, DROVER_SECRET or --secret-file; to trim --trim-secret)`)
+      ? 'the caller has a secret, but the server has none. Set the same secret on both ends'
+      : 'wrong secret: set the same secret on both ends'
+  throw new Fault(
+    'door/secret',
+    `${why} (--secret, DROVER_SECRET or --secret-file; --trim-secret for trimming)`,
+  )
 }
 
 function checkCluster({ name, cluster }: Hello, house: House): void {
@@ -185,9 +206,9 @@ function checkCluster({ name, cluster }: Hello, house: House): void {
   )
 }
 
-/** The accepted refusal codes. An unauthenticated peer could send any code. */
-const CODE = /^(door\/[a-z]+|net\/timeout)$/
+/** The rejection codes that are passed through. An unauthenticated peer could send any code. */
+const CODE = /^(handshake\/[a-z]+|net\/timeout)$/
 
 function refusalFrom({ code, message }: HandshakeMessage & { kind: 'refused' }): Fault {
-  return new Fault(CODE.test(code) ? code : 'door/protocol', `refused: ${message}`)
+  return new Fault(CODE.test(code) ? code : 'door/protocol', `rejected by peer: ${message}`)
 }

@@ -1,6 +1,7 @@
 /**
- * The handshake over a fresh connection. A caller or a host that does not greet in time, says too much, or fails the handshake is cut off.
- * After the handshake the connection belongs to `take`, which sets its own handlers before it returns, so no message is missed.
+ * Runs the handshake on a new connection. A peer that times out, sends an oversized message or fails the
+ * handshake is disconnected. Afterwards the connection is handed to `take`, which must set its own handlers
+ * before it returns, so that no message is missed.
  */
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -27,7 +28,11 @@ export interface GreetParts {
   readonly random: Random
 }
 
-/** The caller's side. @throws Fault door/*, net/timeout, net/lost */
+/**
+ * Runs the caller's side of the handshake, and resolves to the result of `take`.
+ *
+ * @throws Fault door/*, net/timeout, net/lost
+ */
 export function greetHost<T>(
   connection: Connection,
   call: Call,
@@ -36,7 +41,11 @@ export function greetHost<T>(
   return greet(connection, callerGreeting(call, parts.random.bytes(NONCE_BYTES)), parts)
 }
 
-/** The host's side. @throws Fault door/*, net/timeout, net/lost */
+/**
+ * Runs the server's side of the handshake, and resolves to the result of `take`.
+ *
+ * @throws Fault door/*, net/timeout, net/lost
+ */
 export function greetCaller<T>(
   connection: Connection,
   house: House,
@@ -64,7 +73,7 @@ function greet<Other, T>(
   }
   const timeMaxMs = HANDSHAKE_TIMEOUT_MS
   const timer = clock.after(timeMaxMs, () =>
-    refuse(new Fault('net/timeout', `the greeting with ${connection.peer} took over ${timeMaxMs} ms`)),
+    refuse(new Fault('net/timeout', `the handshake with ${connection.peer} timed out after ${timeMaxMs} ms`)),
   )
   connection.onLost((cause) => {
     end()
@@ -81,7 +90,8 @@ function greet<Other, T>(
     } catch (thrown) {
       if (!(thrown instanceof Fault)) throw thrown
       if (!isOver) return refuse(thrown)
-      // The role behind the greeting refuses the other end. That end has finished its greeting and reads no refusal.
+      // `take` rejected the peer, which has already completed its handshake and would not read a rejection
+      // message.
       reject(thrown)
       connection.close()
     }
@@ -94,6 +104,6 @@ function greet<Other, T>(
 function lostWhileGreeting(peer: string, cause: unknown): Fault {
   if (cause instanceof Fault && cause.code === 'door/tls') return cause
   const why = cause === undefined ? 'it was closed' : messageOf(cause)
-  const message = `the connection to ${peer} was lost during the greeting: ${why}. If that happens again, check the address and both releases`
+  const message = `the connection to ${peer} was lost during the handshake: ${why}. If this persists, check the address and both releases`
   return new Fault('net/lost', message, { peer }, { cause })
 }

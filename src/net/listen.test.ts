@@ -35,7 +35,7 @@ async function rig(logger: Logger = silent) {
   return { clock, parts, greeted, connect }
 }
 
-test('beyond this machine no door listens without a secret', async () => {
+test('listenForServices requires a secret on a non-local address', async () => {
   const { parts } = await rig()
   const listen = (address: string) =>
     listenAtDoor(address, houseWith(undefined), { ...parts, take: () => {} })
@@ -44,7 +44,7 @@ test('beyond this machine no door listens without a secret', async () => {
   await listen('unix:/run/feed')
 })
 
-test('the first word of the host, sent with its welcome, reaches the new handler of the caller', async () => {
+test("a message sent right after the welcome reaches the caller's new handler", async () => {
   const { clock, parts, greeted, connect } = await rig()
   const connection = await connect()
   const heard: string[] = []
@@ -55,7 +55,7 @@ test('the first word of the host, sent with its welcome, reaches the new handler
   assert.deepEqual([greeted, heard], [['m1'], ['first word']])
 })
 
-test('callers that do not greet are cut off: after a time, and earlier where many come', async () => {
+test('unauthenticated connections are closed on timeout, or earlier when there are too many', async () => {
   const { clock, greeted, connect } = await rig()
   let lost = 0
   const come = async (): Promise<void> => (await connect()).onLost(() => void lost++)
@@ -68,7 +68,7 @@ test('callers that do not greet are cut off: after a time, and earlier where man
   assert.deepEqual(greeted, [])
 })
 
-test('many callers that are refused do not fill the log, and are counted there', async () => {
+test('log lines for rejected callers are rate-limited, and the suppressed ones are counted', async () => {
   const logged: unknown[] = []
   const { clock, connect } = await rig({ ...silent, warn: (_, facts) => logged.push(facts?.['unlogged']) })
   const max = REJECTIONS_LOGGED_MAX
@@ -84,7 +84,7 @@ test('many callers that are refused do not fill the log, and are counted there',
   assert.deepEqual(logged.slice(max), [7])
 })
 
-test('a flood of strangers does not cut off a caller that has greeted', async () => {
+test('a flood of unauthenticated connections does not evict an authenticated caller', async () => {
   const { clock, parts, connect } = await rig()
   const connection = await connect()
   const take = (): void => connection.onMessage(() => {})
@@ -96,7 +96,7 @@ test('a flood of strangers does not cut off a caller that has greeted', async ()
   assert.equal(lost, 0)
 })
 
-test('a greeting above the size limit ends the connection unread, so it gets no refusal', async () => {
+test('an oversized handshake message closes the connection without a rejection message', async () => {
   const { clock, connect } = await rig()
   const eventsAfter = async (length: number): Promise<string[]> => {
     const events: string[] = []

@@ -1,7 +1,7 @@
 /**
- * A door that listens: each caller greets first, and only a caller that has done so reaches the role behind
- * the door. A door that other machines can reach requires a secret. Callers that never greet cannot keep
- * others out: the oldest of them is evicted.
+ * An authenticating listener: a connection reaches its service only after it has completed the handshake. A
+ * listener that other machines can reach requires a secret. Unauthenticated connections cannot lock others
+ * out, because the oldest one is evicted at the limit.
  */
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
@@ -17,11 +17,16 @@ export const REJECTIONS_LOGGED_MAX = 100
 export interface DoorParts extends GreetParts {
   readonly transport: Transport
   readonly logger: Logger
-  /** Sets the handlers of the connection before it returns. */
+  /** Receives an authenticated connection. It must set the connection's handlers before it returns. */
   readonly take: (connection: Connection, caller: Caller) => void
 }
 
-/** @throws Fault door/open, net/port-in-use, net/refused */
+/**
+ * Listens on `address`, authenticates each connection for one of the server's services, and passes it to
+ * `deps.take`.
+ *
+ * @throws Fault door/open, net/port-in-use, net/refused
+ */
 export async function listenAtDoor(address: string, house: House, parts: DoorParts): Promise<Listener> {
   for (const terms of Object.values(house.doors)) refuseOpen(address, terms?.secret)
   const strangers = new Set<Connection>()
@@ -46,7 +51,7 @@ export async function listenAtDoor(address: string, house: House, parts: DoorPar
   })
 }
 
-/** Callers need no secret to be refused, so the lines that they cause are limited. */
+/** Creates a rate-limited log of rejected connections, because anyone can cause them without the secret. */
 function createRefusalLog({ clock, logger }: DoorParts): (peer: string, cause: unknown) => void {
   let minuteEndsMs = 0
   let refused = 0
@@ -58,21 +63,26 @@ function createRefusalLog({ clock, logger }: DoorParts): (peer: string, cause: u
       minuteEndsMs = clock.nowMs() + 60_000
     }
     if (++refused > REJECTIONS_LOGGED_MAX) return
-    logger.warn('a caller was refused', { peer, error: messageOf(cause), ...(unlogged && { unlogged }) })
+    logger.warn('rejected incoming connection', {
+      peer,
+      error: messageOf(cause),
+      ...(unlogged && { unlogged }),
+    })
   }
 }
 
 /**
- * Beyond this machine a process listens only with a secret.
+ * Checks that a secret is configured if other machines can reach `address`.
+ *
  * @throws Fault door/open
  */
 export function refuseOpen(address: string, secret: string | undefined): void {
-  // The transport refuses an address of any other form, and says why.
+  // The transport rejects an address of any other form with its own error.
   const hasPort = /:\d+$/.test(address)
   if (secret !== undefined || !hasPort || isLocal(address)) return
   throw new Fault(
     'door/open',
-    `${address} would be open to every process that reaches it: give all processes of the cluster one secret (--secret-file, or DROVER_SECRET), or listen on 127.0.0.1`,
+    `${address} would be open to every process that reaches it: set one secret on all processes of the cluster (--secret-file or DROVER_SECRET), or listen on 127.0.0.1`,
     { address },
   )
 }

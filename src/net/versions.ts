@@ -1,9 +1,10 @@
 /**
- * The versions of all bytes that leave a process. A release that changes a format raises its number here by one. It still speaks the version
- * before, so the processes of a cluster are upgraded in any order (docs/upgrading.md).
+ * The versions of all wire and record formats. A release that changes a format increments its number here and
+ * still supports the previous version, so the processes of a cluster can be upgraded in any order
+ * (docs/upgrading.md).
  */
 
-/** Both versions and all between them. */
+/** An inclusive range of versions. */
 export interface Versions {
   readonly from: number
   readonly to: number
@@ -22,8 +23,9 @@ const NEWEST = {
 }
 
 /**
- * A caller greets before it knows which versions the host reads. So it greets in the version before its newest, which a host of the release
- * before reads. A caller of the release before does the same, so a host reads the newest three versions and not two.
+ * The handshake version that a caller sends. It does not know the server's versions yet, so it uses the one
+ * before its newest, which a server of the previous release accepts. A caller of the previous release does
+ * the same, so a server accepts the newest three versions rather than two.
  */
 export const GREETING_VERSION = newestTwo('handshake').from
 export const HANDSHAKE_VERSIONS: Versions = {
@@ -33,8 +35,8 @@ export const HANDSHAKE_VERSIONS: Versions = {
 export const LINK_VERSIONS = newestTwo('link')
 export const STATE_VERSIONS = newestTwo('state')
 export const CONTROL_VERSIONS = newestTwo('control')
-export const OVERLAY_VERSIONS = newestTwo('overlay')
-export const FLIP_VERSIONS = newestTwo('flip')
+export const OVERLAY_VERSIONS = newestTwo('gossip')
+export const FLIP_VERSIONS = newestTwo('headSwitch')
 export const FEED_HOST_VERSIONS = newestTwo('feedHost')
 /** Records stay on a feed for years, so every release reads all versions since the first. */
 export const RECORD_VERSIONS_READ: Versions = { from: 1, to: NEWEST.feedRecord }
@@ -45,10 +47,12 @@ function newestTwo(format: keyof typeof NEWEST): Versions {
   return { from: Math.max(1, NEWEST[format] - 1), to: NEWEST[format] }
 }
 
+/** Returns true if `version` is in the inclusive range. */
 export function isWithin(version: number, { from, to }: Versions): boolean {
   return version >= from && version <= to
 }
 
+/** Formats a version range for messages, as `7` or `6–7`. */
 export function rangeText({ from, to }: Versions): string {
   return from === to ? `${to}` : `${from}–${to}`
 }

@@ -1,4 +1,7 @@
-/** The answer to one body of JSON-RPC, before it becomes an HTTP response or a response on a link. */
+/**
+ * Transport-independent response to one JSON-RPC body (a call or a batch), before it is sent over HTTP or a
+ * link.
+ */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { Parts } from '#lib/bytes.ts'
@@ -8,13 +11,16 @@ export type AnswerItem =
   | { readonly kind: 'answered'; readonly json: string }
   /** The response object in parts, because its result is already encoded as bytes. */
   | { readonly kind: 'encoded'; readonly parts: Parts }
-  /** A long response that is made while it is read. It is the only item of its answer: a batch is whole. */
+  /**
+   * A long response that is produced as it is read. It is always the only item, because batches are buffered.
+   */
   | { readonly kind: 'streamed'; readonly stream: ByteStream }
   /** The request is a notification and has no response. */
   | { readonly kind: 'silent' }
   /**
-   * This store cannot answer (`pending`, a transaction not in a block, a block below the horizon). `request`
-   * is the call's JSON text; `otherwise` is the response if forwarding fails.
+   * This store cannot serve the call (`pending`, a transaction not yet in a block, or a block older than the
+   * state history). `request` is the call's JSON text, and `otherwise` is the response to use if forwarding
+   * fails.
    */
   | { readonly kind: 'forward'; readonly request: string; readonly otherwise: string }
   /**
@@ -23,10 +29,10 @@ export type AnswerItem =
    */
   | { readonly kind: 'retry'; readonly json: string }
 
-/** The JSON text of a response object: whole, in parts, or as a stream. */
+/** The JSON text of a response object: a string, a list of parts, or a stream. */
 export type ResponseText = string | Parts | ByteStream
 
-/** The result of a method that encodes its own JSON as bytes. */
+/** Wraps a method result that is already encoded as JSON bytes, so that it is not serialised again. */
 export class EncodedResult {
   readonly bytes: Uint8Array
   /**
@@ -40,7 +46,7 @@ export class EncodedResult {
     this.free = free
   }
 
-  /** The same result in memory of its own, for a caller that keeps it. */
+  /** Returns the result in a buffer that the caller may keep. A reusable buffer is copied and freed. */
   own(): EncodedResult {
     if (this.free === undefined) return this
     const bytes = this.bytes.slice()
@@ -52,7 +58,7 @@ export class EncodedResult {
 export interface Answer {
   readonly batch: boolean
   readonly items: readonly AnswerItem[]
-  /** The head at which the answer was read; absent where the answer does not depend on a block. */
+  /** The head at which the response was read. Absent if the response does not depend on a block. */
   readonly block?: BlockRef
   readonly verifiedNumber?: number
   /** Returns the buffers of encoded items. Call it once after the last read. */

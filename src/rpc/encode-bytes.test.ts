@@ -69,7 +69,7 @@ function written(write: (out: JsonBytes) => void): string {
 
 const text = (value: Json): string => JSON.stringify(value)
 
-test('the bytes of any transaction equal its JSON value', () => {
+test('writeTransaction matches transactionJson for any transaction', () => {
   fc.assert(
     fc.property(anyTransaction, anyHeader, bytes(20), fc.nat(1_000), (unencoded, header, sender, index) => {
       const transaction = decodeTransaction(encodeTransaction(unencoded))
@@ -83,7 +83,7 @@ test('the bytes of any transaction equal its JSON value', () => {
   )
 })
 
-test('the bytes of a log equal its JSON value', () => {
+test('the byte encoding of a log matches logJson', () => {
   fc.assert(
     fc.property(
       anyLog,
@@ -107,7 +107,7 @@ test('the bytes of a log equal its JSON value', () => {
   )
 })
 
-/** Between other bytes, as in a row. */
+/** Embeds a log between other bytes, as in a stored row. */
 function inARow({ address, topics, data }: Log): RawLog {
   const before = new Uint8Array(7).fill(1)
   const bytes = concatBytes(before, address, ...topics, data, before)
@@ -116,7 +116,7 @@ function inARow({ address, topics, data }: Log): RawLog {
   return { bytes, topicCount: topics.length, ...places }
 }
 
-test('the bytes of any receipt equal its JSON value', () => {
+test('writeReceipt matches receiptJson for any receipt', () => {
   const more = fc.record({
     sender: bytes(20),
     index: fc.nat(300),
@@ -137,7 +137,7 @@ test('the bytes of any receipt equal its JSON value', () => {
   )
 })
 
-test('a quantity has no leading zeros, and zero is 0x0', () => {
+test('quantities are encoded without leading zeros, and zero as 0x0', () => {
   fc.assert(
     fc.property(uint(256), (value) => {
       const expected = `"${quantityText(value)}"`

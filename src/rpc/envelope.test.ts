@@ -28,7 +28,7 @@ const aCall = fc.record(
 )
 const spaces = fc.constantFrom('', ' ', '\n', '\t\r\n ')
 
-test('reading a single call returns its fields', () => {
+test('readBody returns the fields of a single call', () => {
   fc.assert(
     fc.property(aCall, fc.constantFrom(undefined, 1, ' '), spaces, (call, indent, around) => {
       const text = JSON.stringify(call, undefined, indent)
@@ -44,7 +44,7 @@ test('reading a single call returns its fields', () => {
   )
 })
 
-test('reading a batch returns its calls in order', () => {
+test('readBody returns the calls of a batch in order', () => {
   fc.assert(
     fc.property(fc.array(aCall, { minLength: 1, maxLength: 5 }), spaces, (batch, space) => {
       const texts = batch.map((call) => JSON.stringify(call))
@@ -58,7 +58,7 @@ test('reading a batch returns its calls in order', () => {
   )
 })
 
-test('any bytes are read as calls or as one refusal, and every refusal is valid JSON', () => {
+test('readBody turns any bytes into calls or one rejection, which is valid JSON', () => {
   const hostile = fc.oneof(
     fc.string(),
     fc
@@ -97,7 +97,7 @@ test('any bytes are read as calls or as one refusal, and every refusal is valid 
   )
 })
 
-test('a response has exactly the id of its request', () => {
+test('readBody preserves the exact text of a request id', () => {
   for (const id of [
     '9007199254740993',
     '1.0',
@@ -120,12 +120,12 @@ test('a response has exactly the id of its request', () => {
   }
 })
 
-test('as in geth, text need not be UTF-8', () => {
+test('readBody accepts invalid UTF-8, as geth does', () => {
   const bytes = utf8('{"jsonrpc":"2.0","id":"?","method":"m"}').map((byte) => (byte === 0x3f ? 0xe9 : byte))
   assert.equal(calls(readBody(bytes))[0]?.idText, '"\ufffd"')
 })
 
-test('invalid JSON is a parse error', () => {
+test('readBody reports invalid JSON as a parse error', () => {
   const error = refused(-32700, 'parse error')
   for (const text of [
     '\ufeff{}',
@@ -145,7 +145,7 @@ test('invalid JSON is a parse error', () => {
     assert.deepEqual(refusal(read(text)), error, text)
 })
 
-test('the limits of a body are checked before it is parsed', () => {
+test('readBody checks the body limits before parsing', () => {
   const one = '{"jsonrpc":"2.0","id":3,"method":"m"}'
   const { elementsMax, depthMax, valuesMax } = BODY_LIMITS
   const batch = (count: number): string => `[${Array.from({ length: count }, () => one).join(',')}]`
@@ -168,7 +168,7 @@ test('the limits of a body are checked before it is parsed', () => {
   assert.deepEqual(refusal(read(wide)), refused(-32600, `the request has more than ${valuesMax} values`))
 })
 
-test('names of prototype members are ordinary names', () => {
+test('readBody treats the names of Object.prototype members as ordinary names', () => {
   const [found] = calls(
     read(
       '{"jsonrpc":"2.0","id":1,"method":"__proto__","params":[{"__proto__":{"x":1}}],"__proto__":{"method":"other"}}',
@@ -178,7 +178,7 @@ test('names of prototype members are ordinary names', () => {
   assert.equal(({} as { x?: unknown }).x, undefined)
 })
 
-test('a batch with random changes, if it is still JSON, is read like its elements one by one', () => {
+test('readBody reads a mutated batch that is still JSON like its elements one by one', () => {
   const scrap = fc.constantFrom(
     ',',
     '"',

@@ -1,6 +1,7 @@
 /**
- * Reads the envelope of JSON-RPC 2.0 like geth. A body becomes a list of calls in order. Each call keeps the
- * original JSON text of its id and of the whole request, so that it can go to a replica unchanged.
+ * Parses the JSON-RPC 2.0 envelope as geth does, turning a body into an ordered list of calls. Each call
+ * keeps the original JSON text of its id and of the whole request, so that it can be forwarded to a replica
+ * unchanged.
  */
 import { assert } from '#lib/assert.ts'
 import { utf8 } from '#lib/bytes.ts'
@@ -23,7 +24,7 @@ export interface Call {
   /** JSON text. */
   readonly idText: string
   readonly method: string
-  /** The value as given. The method's decoder refuses anything but a list or undefined. */
+  /** The undecoded value. The method's decoder rejects it if it is present and not an array. */
   readonly params: unknown
   readonly requestText: string
   /** The call has no id and gets no response. */
@@ -37,11 +38,16 @@ export type BodyItem =
 
 export type Body =
   | { readonly kind: 'calls'; readonly batch: boolean; readonly items: readonly BodyItem[] }
-  /** The whole body is refused with one response. */
+  /** The whole body is rejected with one response. */
   | { readonly kind: 'refused'; readonly json: string }
 
+/**
+ * Parses a request body into its calls, after checking it against {@link BODY_LIMITS}. Invalid input does not
+ * throw: it yields the error response for the call, or for the whole body.
+ */
 export function readBody(bytes: Uint8Array): Body {
-  // Binary data, such as a compressed body, would be repaired into text byte by byte.
+  // Reject binary data, such as a compressed body, early. Decoding would replace its invalid UTF-8 byte by
+  // byte.
   if (!JSON_STARTS.has(bytes[0])) return refused({ code: CODE.parse, message: 'parse error' })
   const text = goText(bytes)
   const found = outline(text, BODY_LIMITS)
@@ -79,8 +85,8 @@ function isJson(text: string): boolean {
 }
 
 /**
- * Answers a batch that is too large with one error, for the first call with an id. If an element before that
- * call is not valid JSON, the whole body is a parse error, and no further element is parsed.
+ * Rejects an oversized batch with one error, addressed to the first call that has an id. If an element before
+ * that call is not valid JSON, the whole body is a parse error. Later elements are not parsed.
  */
 function batchTooLarge(text: string, ranges: readonly (readonly [number, number])[]): Body {
   let idText = 'null'
@@ -108,13 +114,16 @@ function readBatch(text: string, ranges: readonly (readonly [number, number])[])
   }
   const values = parsed(text)
   if (values === undefined) return refused({ code: CODE.parse, message: 'parse error' })
-  assert(Array.isArray(values) && values.length === ranges.length, 'an outline finds the elements of a list')
+  assert(
+    Array.isArray(values) && values.length === ranges.length,
+    'batch outline does not match the parsed array',
+  )
   // Parsing the whole text once is cheaper than parsing each element.
   const items = ranges.map(([from, to], i) => callOf(values[i], trimmed(text.slice(from, to))))
   return { kind: 'calls', batch: true, items }
 }
 
-/** Undefined where the text is not JSON. */
+/** Parses JSON, or returns undefined if the text is invalid. */
 function parsed(text: string): unknown {
   try {
     return JSON.parse(text)
@@ -123,13 +132,13 @@ function parsed(text: string): unknown {
   }
 }
 
-/** Undefined where the text is not JSON. */
+/** Parses one call, or returns undefined if the text is not JSON. */
 function readCall(text: string): BodyItem | undefined {
   const value = parsed(text)
   return value === undefined ? undefined : callOf(value, text)
 }
 
-/** @param text that `value` was parsed from */
+/** @param text the JSON text from which `value` was parsed */
 function callOf(value: unknown, text: string): BodyItem {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     return { kind: 'refused', json: errorText('null', INVALID) }
@@ -146,7 +155,7 @@ function callOf(value: unknown, text: string): BodyItem {
   return { kind: 'call', call: { idText, method, params, requestText: text, notification: !hasId } }
 }
 
-/** The original JSON text of the id; undefined where the id is an object or a list. */
+/** Returns the original JSON text of the id, or undefined if the id is an object or array. */
 function textOfId(id: unknown, text: string): string | undefined {
   switch (typeof id) {
     case 'number':
@@ -161,8 +170,8 @@ function textOfId(id: unknown, text: string): string | undefined {
 }
 
 /**
- * The usual positions of the id: second, last, or directly before a final version. A member next to an outer
- * brace belongs to the request itself, not to its params.
+ * Matches a numeric id in its common positions: second, last, or directly before a final `jsonrpc` member. A
+ * member next to an outer brace belongs to the request itself, not to its params.
  */
 const USUAL = /^\{"jsonrpc": ?"2\.0", ?"id": ?(\d{1,15}),|"id": ?(\d{1,15})(?:, ?"jsonrpc": ?"2\.0")?\}$/
 
@@ -201,6 +210,6 @@ function sourceOfId(text: string): string {
     return value
   } as never)
   const source = sources.get(root as object)
-  assert(source !== undefined, 'an id that is a number or a string has a source')
+  assert(source !== undefined, 'JSON.parse provided no source text for the request id')
   return source
 }

@@ -1,6 +1,6 @@
 /**
- * All error codes of JSON-RPC, with the codes and messages of geth 1.17. Methods throw an RpcFailure, and the
- * answerer turns it into a response.
+ * JSON-RPC error codes and response formatting, following geth 1.17. Methods throw an `RpcFailure`, which the
+ * RPC handler turns into an error response.
  */
 
 export interface RpcError {
@@ -9,7 +9,7 @@ export interface RpcError {
   readonly data?: unknown
 }
 
-/** Codes by meaning. Clients retry only some of them: viem retries -32005 but never -32000. */
+/** Error codes by meaning. Client libraries retry only some of them: viem retries -32005 but never -32000. */
 export const CODE = {
   parse: -32700,
   invalidRequest: -32600,
@@ -19,14 +19,17 @@ export const CODE = {
   server: -32000,
   timeout: -32002,
   tooLarge: -32003,
-  /** A limit is exceeded, or a block is not applied yet. Clients should retry. */
+  /** A limit is exceeded, or a block is not applied yet. Callers should retry. */
   limit: -32005,
   reverted: 3,
   /** EIP-4444. */
   pruned: 4444,
   /** A request exceeds one of geth's limits. */
   clientLimit: -38026,
-  /** The rest belongs to eth_simulateV1. A simulated call that failed has this code inside the result. */
+  /**
+   * This code and the following ones belong to `eth_simulateV1`. A failed simulated call has this one inside
+   * its result.
+   */
   simulatedFailure: -32015,
   nonceTooLow: -38010,
   nonceTooHigh: -38011,
@@ -39,7 +42,7 @@ export const CODE = {
   initCodeSize: -38025,
 } as const
 
-/** An expected outcome of a call, carried to its response. */
+/** Carries a JSON-RPC error from a method to its response. It signals an expected outcome, not a bug. */
 export class RpcFailure extends Error {
   override name = 'RpcFailure'
   readonly error: RpcError
@@ -50,19 +53,24 @@ export class RpcFailure extends Error {
   }
 }
 
+/** Creates an `RpcFailure` from the name of an error code, a message and optional `data`. */
 export function failed(code: keyof typeof CODE, message: string, data?: unknown): RpcFailure {
   return new RpcFailure({ code: CODE[code], message, ...(data === undefined ? {} : { data }) })
 }
 
-/** The JSON text of a response. `id` is JSON text, so the client gets exactly its own id. */
+/**
+ * Formats a success response. Both arguments are JSON text, so the caller receives its id exactly as it sent
+ * it.
+ */
 export function resultText(id: string, result: string): string {
   return `{"jsonrpc":"2.0","id":${id},"result":${result}}`
 }
-/** Like {@link resultText}, for a result in bytes, which is not copied. */
+/** Formats a success response like {@link resultText}, for a result in bytes, which is not copied. */
 export function resultParts(id: string, result: Uint8Array): readonly [string, Uint8Array, string] {
   return [`{"jsonrpc":"2.0","id":${id},"result":`, result, '}']
 }
 
+/** Formats an error response. `id` is JSON text. */
 export function errorText(id: string, error: RpcError): string {
   return `{"jsonrpc":"2.0","id":${id},"error":${JSON.stringify(error)}}`
 }

@@ -33,7 +33,7 @@ function gate(callerRequestsMax: number) {
   return { enter, leave, refused, setShort: (is: boolean) => (short = is) }
 }
 
-test('a client has at most its limit of requests in flight; other clients are not affected', () => {
+test('the gate limits in-flight requests per caller without affecting other callers', () => {
   const { enter, leave, refused } = gate(2)
   assert.equal(enter('192.0.2.1'), undefined)
   assert.equal(enter('192.0.2.1'), undefined)
@@ -51,7 +51,7 @@ test('a client has at most its limit of requests in flight; other clients are no
   assert.deepEqual(refused, ['caller_limit'])
 })
 
-test('while memory is short, only pages for operators are accepted', () => {
+test('the gate admits only operator endpoints under memory pressure', () => {
   const { enter, leave, refused, setShort } = gate(1)
   setShort(true)
   assert.equal(enter('192.0.2.1')?.status, 503)
@@ -62,7 +62,7 @@ test('while memory is short, only pages for operators are accepted', () => {
   assert.deepEqual(refused, ['memory'])
 })
 
-test('whatever the order of coming and going, a client is let in exactly while it has fewer under way', () => {
+test('the gate admits a caller exactly while it is below its limit, in any order of requests', () => {
   const steps = fc.array(fc.record({ remote: fc.constantFrom('a', 'b', 'c'), come: fc.boolean() }))
   fc.assert(
     fc.property(steps, fc.integer({ min: 1, max: 3 }), (all, max) => {
@@ -82,7 +82,7 @@ test('whatever the order of coming and going, a client is let in exactly while i
   )
 })
 
-test('users behind a known proxy are clients of their own', () => {
+test('the gate distinguishes callers behind a trusted proxy', () => {
   const made = createGate(
     { callerRequestsMax: 1, bodyBytesMax: MIB, trustedProxies: ['10.0.0.0/8'] },
     { isShort: () => false, refused: () => {} },
@@ -99,7 +99,7 @@ test('users behind a known proxy are clients of their own', () => {
 })
 const never = { isShort: () => false, refused: () => {} }
 
-test('large bodies share a limit, and one client gets only a part of it; small bodies always pass', () => {
+test('the gate limits large bodies in total and per caller, and always admits small ones', () => {
   const { enter, leave, refused } = gate(100)
   const large = 4 * MIB
   for (const client of ['a', 'b', 'c', 'd']) {
@@ -114,7 +114,7 @@ test('large bodies share a limit, and one client gets only a part of it; small b
   assert.ok(refused.every((reason) => reason === 'body_limit'))
 })
 
-test('of a body without a length, what has arrived counts', () => {
+test('the gate counts the received bytes of a body without Content-Length', () => {
   const made = createGate(
     { callerRequestsMax: 100, bodyBytesMax: 5 * MIB },
     { isShort: () => false, refused: () => {} },
@@ -127,7 +127,7 @@ test('of a body without a length, what has arrived counts', () => {
   assert.equal(grow(4 * MIB), 4)
   const more = { method: 'POST', remote: 'b', headers: {} }
   assert.equal(made.enter(more), undefined)
-  assert.equal(made.grown(more, 5 * MIB), undefined, 'another client has room of its own')
+  assert.equal(made.grown(more, 5 * MIB), undefined, 'another caller has its own quota')
   for (const head of heads) made.left(head)
   const page = { ...more, method: 'GET' }
   assert.equal(made.enter(page) ?? made.grown(page, 5 * MIB), undefined, 'what is not counted does not stay')
@@ -136,7 +136,7 @@ test('of a body without a length, what has arrived counts', () => {
   assert.equal(grow(4 * MIB), 4)
 })
 
-test('the subscriptions of one client have a limit, and those of all clients', () => {
+test('the gate limits subscriptions per caller and in total', () => {
   const { messagesOf } = createGate(
     { callerRequestsMax: 1, bodyBytesMax: MIB },
     { isShort: () => false, refused() {} },

@@ -1,7 +1,9 @@
 /**
- * Limits requests before their bodies are read, in replicas and gateways. A request is refused while memory
- * is short, or when one client or all clients together have too many requests or bytes in flight. Client
- * libraries retry after this answer. Pages for operators always pass.
+ * Admission control for replicas and gateways: limits requests before their bodies are read.
+ *
+ * A request is rejected under memory pressure, or when one caller or all callers together have too many
+ * requests or bytes in flight. The rejection is a 503 with code -32005, which client libraries retry.
+ * Operator endpoints are always admitted.
  */
 import { createClientFinder } from '#lib/fairness/client-of.ts'
 import { Fault } from '#lib/fault.ts'
@@ -34,22 +36,25 @@ export const gateOptions = {
   },
 } as const
 
-/** An HttpGate. */
+/** Implements `HttpGate` (io/net/http.ts) for JSON-RPC. */
 export interface RpcGate {
   enter(head: Head): RpcHttpResponse<string> | undefined
   grown(head: Head, bodyBytes: number): RpcHttpResponse<string> | undefined
   left(head: Head): void
   clientOf(head: Head): ClientKey
-  /** The same for the messages of a WebSocket that began with this request. */
+  /** Returns the gate for the messages of a WebSocket that was opened by this request. */
   messagesOf(head: Head): MessageGate
 }
 
 export interface MessageGate {
   readonly client: ClientKey
-  /** Returns undefined if the message is admitted. The caller must then call `left` when it is done. */
+  /** Returns undefined if the message is admitted, in which case `left` must be called when it is done. */
   enter(bytes: number): RpcError | undefined
   left(bytes: number): void
-  /** Counts a subscription, whose call has this length, until `ended`. Undefined lets it begin. */
+  /**
+   * Counts a subscription, whose call is `callBytes` long, until `ended` is called. Returns undefined if it
+   * is admitted.
+   */
   subscribe(callBytes: number): RpcError | undefined
   ended(callBytes: number): void
 }
@@ -58,7 +63,7 @@ export type GateReason = 'memory' | 'caller_limit' | 'body_limit'
 
 interface UnderWay {
   requests: number
-  /** Total length of its large bodies. */
+  /** Total length of the caller's large bodies. */
   bytes: number
 }
 
@@ -71,16 +76,21 @@ const SUBSCRIPTIONS_BYTES_MAX = rpcLimits.subscriptionsBytesMax.value
 const CLIENT_SUBSCRIPTIONS_BYTES_MAX = rpcLimits.callerSubscriptionsBytesMax.value
 const SUBSCRIPTION_BYTES = 512
 
-/** @throws Fault options/invalid */
+/**
+ * Creates the admission gate of one server. Callers are identified by IP address, or by X-Forwarded-For
+ * behind a trusted proxy.
+ *
+ * @throws Fault options/invalid if `trustedProxies` is malformed
+ */
 export function createGate(
   options: {
     readonly callerRequestsMax: number
     readonly bodyBytesMax: number
-    /** None where it is not given. */
+    /** Default: none. */
     readonly trustedProxies?: readonly string[]
   },
   parts: {
-    /** True while memory is short. */
+    /** Returns true under memory pressure. */
     readonly isShort: () => boolean
     readonly refused: (reason: GateReason) => void
   },
@@ -90,10 +100,10 @@ export function createGate(
   if (nameOf === undefined)
     throw new Fault(
       'options/invalid',
-      `--trusted-proxies is "${trustedProxies.join()}", but it must be addresses and networks, as in 127.0.0.1,10.0.0.0/8`,
+      `--trusted-proxies is "${trustedProxies.join()}", but must be a list of IP addresses and CIDR networks, such as 127.0.0.1,10.0.0.0/8`,
     )
   const clients = new Map<string, UnderWay>()
-  /** The client that was done last stays in the map, because it often comes next. */
+  /** The caller that finished last. It stays in the map because it often sends the next request. */
   let idle = ''
   /** The bytes counted for each large body in flight. */
   const counted = new Map<Head, number>()
@@ -137,7 +147,7 @@ export function createGate(
     if (clients.get(idle)?.requests === 0) clients.delete(idle)
     idle = name
   }
-  /** Bytes of the subscriptions of each client. */
+  /** Bytes counted for each caller's subscriptions. */
   const subscribed = new Map<string, number>()
   let subscribedBytes = 0
   const subscribe = (name: string, callBytes: number): RpcError | undefined => {
@@ -163,7 +173,7 @@ export function createGate(
   return {
     enter(head) {
       if (head.method !== 'POST') return undefined
-      // A longer body is refused by the server, in words of its own.
+      // The HTTP server rejects a longer body with its own error.
       const declared = head.headers['content-length'] ?? ''
       const length =
         declared.length < LARGE_BODY_DIGITS ? 0 : Math.min(Number(declared), options.bodyBytesMax)
@@ -200,7 +210,10 @@ export function createGate(
   }
 }
 
-/** What a body counts towards the limits of large ones. */
+/**
+ * Returns the bytes that a body counts towards the limits on large bodies: its length if it is large,
+ * otherwise 0.
+ */
 export function largeBytes(length: number): number {
   return length > LARGE_BODY_BYTES ? length : 0
 }

@@ -1,7 +1,8 @@
 /**
- * JSON-RPC over HTTP, compatible with geth and shared by replicas and gateways. POST / takes a body, GET
- * serves pages for operators, and everything else is refused with geth's messages. A user may request a
- * minimum block (X-Min-Block), but never a specific head.
+ * JSON-RPC over HTTP, compatible with geth and shared by replicas and gateways.
+ *
+ * POST / serves JSON-RPC, GET serves the operator endpoints, and everything else is rejected with geth's
+ * messages. A caller may request a minimum block (X-Min-Block), but never a specific head.
  */
 import { type ByteStream, inARow } from '#lib/byte-stream.ts'
 import type { Parts } from '#lib/bytes.ts'
@@ -11,7 +12,10 @@ import { conditionText } from '#telemetry/condition-table.ts'
 import type { RenderMetrics } from '#io/meter.ts'
 import { metricsResponse } from '#telemetry/metrics/pages.ts'
 
-/** The fields of requests and responses that this layer uses. They match the types of the HTTP port. */
+/**
+ * The request fields that this layer uses. This type and the next match those of the HTTP interface
+ * (io/net/http.ts).
+ */
 export interface RpcHttpRequest {
   readonly method: string
   readonly target: string
@@ -45,22 +49,27 @@ const PREFLIGHT = {
   vary: 'Access-Control-Request-Headers',
 }
 
-/** The code of a condition that users should know about, although the process keeps serving. */
+/** Returns the code of a condition that callers should see although the process keeps serving. */
 export type ShownCondition = () => string | undefined
 
 export interface Pages<R extends RpcHttpRequest> {
-  /** Answers POST / with a body. `minBlock` is the minimum block (0: any). */
+  /** Handles a POST to `/`. `minBlock` is the minimum block number, or 0 for any. */
   post(request: R, minBlock: number): RpcHttpResponse | Promise<RpcHttpResponse>
   readonly isReady: () => boolean
   /** The reason why the process is not ready. */
   readonly notReady: string
   readonly condition?: ShownCondition | undefined
   readonly metrics: RenderMetrics
-  /** Further GET pages by path. */
+  /** Additional GET endpoints by path. */
   readonly more?: Readonly<Record<string, () => RpcHttpResponse>>
 }
 
-/** @param bodyBytesMax undefined where the server already refuses longer bodies */
+/**
+ * Routes an HTTP request: POST / to JSON-RPC, OPTIONS to the CORS preflight, and GET to `/live`, `/ready`,
+ * `/metrics` or an additional endpoint.
+ *
+ * @param bodyBytesMax undefined if the server already rejects longer bodies
+ */
 export function answerHttp<R extends RpcHttpRequest>(
   request: R,
   bodyBytesMax: number | undefined,
@@ -74,7 +83,10 @@ export function answerHttp<R extends RpcHttpRequest>(
   return answerGet(path, pages)
 }
 
-/** A page may send every header that it asks for: `*` would leave out Authorization (Fetch standard, §3.3.4). */
+/**
+ * Responds to a CORS preflight by allowing every requested header. `*` would exclude Authorization (Fetch
+ * standard, §3.3.4).
+ */
 function preflight({ headers }: RpcHttpRequest): RpcHttpResponse {
   const wanted = headers['access-control-request-headers'] ?? 'Content-Type'
   return { status: 204, headers: { ...PREFLIGHT, 'access-control-allow-headers': wanted }, body: '' }
@@ -117,7 +129,7 @@ function answerPost<R extends RpcHttpRequest>(
     return text(415, 'invalid content type, only application/json is supported')
   if (bodyBytesMax !== undefined && body.length > bodyBytesMax)
     return text(413, `content length too large (${body.length}>${bodyBytesMax})`)
-  if (isBlank(body)) return json(200, '') // as in geth, an empty request has an empty answer
+  if (isBlank(body)) return json(200, '') // as in geth, an empty request gets an empty response
   const minBlock = minBlockOf(headers['x-min-block'])
   if (minBlock === undefined)
     return json(
@@ -140,14 +152,14 @@ function isJsonType(field: string): boolean {
   return field === 'application/json' || JSON_TYPES.has((field.split(';')[0] as string).trim().toLowerCase())
 }
 
-/** The answers to a body, with the facts for HTTP status and headers. */
+/** The responses to one body, with the metadata that determines the HTTP status and headers. */
 export interface AnswerFacts extends Pick<RpcHttpResponse, 'taken' | 'sent'> {
   readonly batch: boolean
   /** Response objects in order, without notifications. */
   readonly jsons: readonly ResponseText[]
-  /** True where all calls failed with an error that clients should retry. */
+  /** True if all calls failed with an error that callers should retry. */
   readonly retry: boolean
-  /** Other gateways may serve another head. */
+  /** True if other gateways may serve a different head. */
   readonly isOwnHead?: boolean | undefined
   readonly session?: string | undefined
   readonly block?: { readonly number: number; readonly hash: string } | undefined
@@ -158,8 +170,8 @@ export interface AnswerFacts extends Pick<RpcHttpResponse, 'taken' | 'sent'> {
 export type AnswerRenderer = (facts: AnswerFacts) => RpcHttpResponse
 
 /**
- * Consecutive answers are usually at the same block. They share one headers object, so a server can cache by
- * its identity.
+ * Creates a function that renders JSON-RPC responses as HTTP responses. Consecutive responses are usually at
+ * the same block and then share one headers object, so a server can cache by its identity.
  */
 export function createAnswerRenderer(shown?: ShownCondition): AnswerRenderer {
   let last: Said | undefined
@@ -185,7 +197,7 @@ export function createAnswerRenderer(shown?: ShownCondition): AnswerRenderer {
   }
 }
 
-/** The facts that appear in headers. */
+/** The metadata that appears in headers. */
 type Said = Pick<
   AnswerFacts,
   'retry' | 'block' | 'verifiedNumber' | 'forwarded' | 'isOwnHead' | 'session'
@@ -222,7 +234,10 @@ function headersOf({
   }
 }
 
-/** A JSON list: one string if all elements are strings, a stream if any element is one, else parts. */
+/**
+ * Joins responses into a JSON array: a string if all are strings, a stream if any is a stream, and otherwise
+ * parts.
+ */
 function listOf(jsons: readonly ResponseText[]): ResponseText {
   if (jsons.every((one) => typeof one === 'string')) return `[${jsons.join(',')}]`
   const texts = jsons.flatMap((one, i) => [[i === 0 ? '[' : ','], typeof one === 'string' ? [one] : one])
@@ -230,6 +245,7 @@ function listOf(jsons: readonly ResponseText[]): ResponseText {
   return texts.every(isWhole) ? [...texts.flat(), ']'] : inARow([...texts, [']']])
 }
 
+/** Creates an HTTP response with the JSON content type and CORS headers. */
 export function json<Body extends ResponseText>(
   status: number,
   body: Body,
@@ -242,13 +258,16 @@ function text(status: number, body: string, headers: Readonly<Record<string, str
   return { status, headers: { 'content-type': 'text/plain; charset=utf-8', ...CORS, ...headers }, body }
 }
 
-/** A decimal or 0x number; 0 without a header; undefined for an invalid header. */
+/**
+ * Parses X-Min-Block as a decimal or hex number. Returns 0 if the header is absent, and undefined if it is
+ * invalid.
+ */
 function minBlockOf(header: string | undefined): number | undefined {
   if (header === undefined) return 0
   return /^(\d{1,15}|0x[0-9a-fA-F]{1,13})$/.test(header) ? Number(header) : undefined
 }
 
-/** The response with a further header, which scripts in browsers may read. */
+/** Returns a copy of the response with one more header, which is exposed to browser scripts through CORS. */
 export function withHeader<R extends Pick<RpcHttpResponse, 'headers'>>(
   response: R,
   name: string,

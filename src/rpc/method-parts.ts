@@ -1,4 +1,7 @@
-/** The part of the chain that each method reads. A method that is not named here needs a replica with all of it. */
+/**
+ * Maps each JSON-RPC method to the part of the chain that it reads, for routing to replicas that store only a
+ * part (docs/routing.md).
+ */
 import type { NeededPart } from '#chain/part.ts'
 import { METHODS } from './method-table.ts'
 
@@ -16,6 +19,9 @@ const BY_METHOD: ReadonlyMap<string, NeededPart | undefined> = new Map(
   Object.keys(METHODS).map((name) => [name, NAMES.find(([, names]) => names.test(name))?.[0]]),
 )
 
+/**
+ * Returns the part of the chain that a method reads. An unlisted method needs a replica that stores `all`.
+ */
 export function partReadBy(method: string): NeededPart {
   return BY_METHOD.get(method) ?? 'all'
 }

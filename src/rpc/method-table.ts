@@ -1,80 +1,93 @@
 /**
- * Every method that exists, how it is answered, and what it is. Gateway, replica, master, metrics, docs and rpc.discover read this one
- * table: a new method is one line here and one handler in `replica/rpc/methods`.
+ * The table of JSON-RPC methods: which role serves each one, its cost class and its signature.
+ *
+ * Gateways, replicas, masters, metrics, the docs and `rpc.discover` all read this table. To add a method, add
+ * a line here and a handler in `replica/rpc/methods`.
  */
 export interface Method {
   /**
-   * The role that answers first. A `master` passes the call to its execution client; a `gateway` gives the
-   * same answer as a replica without asking one. Calls about a polled `filter` are for gateways alone.
+   * The role that serves the call first. A `master` forwards it to its execution client, and a `gateway`
+   * returns the same result as a replica without querying one. Calls on a polled `filter` are served only by
+   * gateways.
    */
   readonly where: 'replica' | 'master' | 'gateway' | 'filter'
   /**
    * The cost of a call, which decides where a replica runs it. A `light` call is bounded by one block or
-   * account; a `scan` grows with its parameters. Both start in an answer thread, and move to a compute thread
-   * when their `pace()` says so. A `compute` call starts in a compute thread.
+   * account, and a `scan` grows with its parameters. Both start on an RPC thread and move to a compute worker
+   * when `pace()` requires it. A `compute` call starts on a compute worker.
    */
   readonly lane: 'light' | 'scan' | 'compute'
   /**
-   * A master may pass the call to its execution client, for `pending` or for blocks below the horizon of
-   * every replica.
+   * Whether a master may forward the call to its execution client, for `pending` or for blocks older than
+   * every replica's history.
    */
   readonly forwarded: boolean
   /**
-   * Where the parameters name blocks: a tag or a number, by `hash` also a hash (EIP-1898), and a `range` is a
-   * filter of logs.
+   * The parameter that selects a block. `number` accepts a tag or number, `hash` also accepts a hash
+   * (EIP-1898), and `range` is a filter with a block range.
    */
   readonly block?: { readonly index: number; readonly by: 'number' | 'hash' | 'range' }
-  /** The gateway may retry a lost call at another replica, because the call changes nothing. */
+  /** Whether the call is idempotent, so that a gateway may retry it on another replica if it is lost. */
   readonly repeatable: boolean
-  /** Parameters, result and what it is, for docs/rpc.md and rpc.discover: `name:type, name? → type: text` (see signature.ts). */
+  /**
+   * Signature and summary for docs/rpc.md and `rpc.discover`, as `name:type, name? → type: text` (see
+   * signature.ts).
+   */
   readonly about: `${string}→ ${string}: ${string}`
 }
 
 const light = { where: 'replica', lane: 'light', forwarded: true, repeatable: true } as const
 const scan = { ...light, lane: 'scan' } as const
 const compute = { ...light, lane: 'compute' } as const
-/** Methods about the replica or the chain's rules. An execution client would give another answer. */
+/** Methods about the replica or the chain's rules. An execution client would return a different result. */
 const own = { ...light, forwarded: false } as const
-/** These take a hash too (EIP-1898), at this position. */
+/** The parameter at `index` is a tag, number or hash (EIP-1898). */
 const at = (index: number) => ({ block: { index, by: 'hash' } }) as const
-/** These take a number or a tag alone. */
+/** The first parameter is a tag or number, but not a hash. */
 const byNumber = { block: { index: 0, by: 'number' } } as const
 const gateway = { ...own, where: 'gateway' } as const
-/** Only the user may retry a lost poll. The next poll includes the results of the lost one. */
+/** Only the caller may retry a lost poll. The next poll includes the results of the lost one. */
 const filter = { ...own, where: 'filter', repeatable: false } as const
 const pool = { ...light, where: 'master' } as const
 const submission = { ...pool, repeatable: false } as const
 
 export const METHODS = {
-  web3_clientVersion: { ...own, about: '→ text: name and release of the node' },
-  web3_sha3: { ...own, about: 'data:bytes → hash: keccak-256 of the data' },
-  net_listening: { ...own, about: '→ boolean: true' },
-  net_version: { ...own, about: "→ text: id of the network of the first master's client, in decimal" },
-  net_peerCount: { ...light, about: '→ quantity: peers of the execution client; 0x0 of a replica alone' },
+  web3_clientVersion: { ...own, about: '→ text: name and version of the server' },
+  web3_sha3: { ...own, about: 'data:bytes → hash: Keccak-256 hash of the data' },
+  net_listening: { ...own, about: '→ boolean: always true' },
+  net_version: { ...own, about: "→ text: network id of the first master's execution client, in decimal" },
+  net_peerCount: {
+    ...light,
+    about: '→ quantity: peer count of the execution client; 0x0 on a standalone replica',
+  },
   eth_chainId: { ...gateway, about: '→ quantity: chain id' },
   eth_blockNumber: { ...gateway, about: '→ quantity: number of the served head' },
-  eth_syncing: { ...own, about: '→ boolean: false' },
-  eth_accounts: { ...own, about: '→ address[]: none, because no node of the cluster has keys' },
+  eth_syncing: { ...own, about: '→ boolean: always false' },
+  eth_accounts: { ...own, about: '→ address[]: always empty, because the cluster holds no keys' },
   eth_pendingTransactions: {
     ...own,
-    about: '→ Transaction[]: none, because they would be those of own accounts',
+    about: '→ Transaction[]: always empty, because it lists only transactions of local accounts',
   },
-  eth_sign: { ...own, about: 'address, data:bytes → bytes: refused with "unknown account"' },
-  eth_signTransaction: { ...own, about: 'call → object: refused with "unknown account"' },
-  eth_sendTransaction: { ...own, about: 'call → hash: refused with "unknown account"' },
+  eth_sign: { ...own, about: 'address, data:bytes → bytes: always fails with "unknown account"' },
+  eth_signTransaction: { ...own, about: 'call → object: always fails with "unknown account"' },
+  eth_sendTransaction: { ...own, about: 'call → hash: always fails with "unknown account"' },
   eth_resend: {
     ...own,
-    about: 'call, gasPrice:quantity?, gas:quantity? → hash: refused with "unknown account"',
+    about: 'call, gasPrice:quantity?, gas:quantity? → hash: always fails with "unknown account"',
   },
   eth_capabilities: {
     ...own,
-    about: '→ object: for which blocks state, logs, receipts and proofs can be asked',
+    about: '→ object: block ranges for which state, logs, receipts and proofs are available',
   },
-  eth_config: { ...light, about: '→ object: rules of the chain now, next and last (EIP-7910)' },
+  eth_config: { ...light, about: '→ object: current, next and last fork configuration (EIP-7910)' },
   eth_getBalance: { ...light, ...at(1), about: 'address, block? → quantity: balance in wei' },
   eth_getTransactionCount: { ...light, ...at(1), about: 'address, block? → quantity: nonce of the account' },
   eth_getCode: { ...light, ...at(1), about: 'address, block? → bytes: code of the account' },
-  eth_getStorageAt: { ...light, ...at(2), about: 'address, slot, block? → bytes: 32 bytes of a slot' },
+  eth_getStorageAt: {
+    ...light,
+    ...at(2),
+    about: 'address, slot, block? → bytes: 32-byte value of a storage slot',
+  },
   eth_getStorageValues: {
     ...scan,
     ...at(1),
@@ -93,76 +106,91 @@ export const METHODS = {
   eth_estimateGas: {
     ...scan,
     ...at(1),
-    about: 'call, block?, overrides:object?, blockOverrides:object? → quantity: gas that a transaction needs',
+    about:
+      'call, block?, overrides:object?, blockOverrides:object? → quantity: gas limit that a transaction needs',
   },
   eth_createAccessList: {
     ...scan,
     ...at(1),
-    about: 'call, block?, overrides:object? → object: accounts and slots that a call touches, and its gas',
+    about: 'call, block?, overrides:object? → object: access list of a call, and the gas that it uses',
   },
   eth_simulateV1: {
     ...scan,
     ...at(1),
-    about: 'simulation:object, block? → object[]: blocks of calls on top of a block, with their results',
+    about:
+      'simulation:object, block? → object[]: simulated blocks on top of a block, with the result of each call',
   },
   eth_baseFee: { ...own, about: '→ quantity: base fee of the next block in wei' },
-  eth_gasPrice: { ...scan, about: '→ quantity: a price in wei that is likely to be included' },
-  eth_maxPriorityFeePerGas: { ...scan, about: '→ quantity: a tip in wei that is likely to be included' },
+  eth_gasPrice: { ...scan, about: '→ quantity: suggested gas price in wei' },
+  eth_maxPriorityFeePerGas: { ...scan, about: '→ quantity: suggested priority fee in wei' },
   eth_feeHistory: {
     ...scan,
     block: { index: 1, by: 'number' },
     about:
-      'blocks:quantity, newest:number, percentiles:decimal[]? → object: base fees, use of gas and tips of a range',
+      'blocks:quantity, newest:number, percentiles:decimal[]? → object: base fees, gas usage and priority fees of a block range',
   },
-  eth_blobBaseFee: { ...light, about: '→ quantity: price of blob gas in the next block in wei' },
+  eth_blobBaseFee: { ...light, about: '→ quantity: blob base fee of the next block in wei' },
   eth_getBlockByNumber: {
     ...light,
     ...byNumber,
-    about: 'number, full:boolean → Block?: block with the hashes of its transactions, or with all of them',
+    about: 'number, full:boolean → Block?: block by number, with transaction hashes or full transactions',
   },
-  eth_getBlockByHash: { ...light, about: 'hash, full:boolean → Block?: the same by hash' },
-  eth_getHeaderByNumber: { ...light, ...byNumber, about: 'number → Header?: header of a block' },
-  eth_getHeaderByHash: { ...light, about: 'hash → Header?: the same by hash' },
+  eth_getBlockByHash: {
+    ...light,
+    about: 'hash, full:boolean → Block?: block by hash, with transaction hashes or full transactions',
+  },
+  eth_getHeaderByNumber: { ...light, ...byNumber, about: 'number → Header?: header by block number' },
+  eth_getHeaderByHash: { ...light, about: 'hash → Header?: header by block hash' },
   eth_getBlockTransactionCountByNumber: {
     ...light,
     ...byNumber,
-    about: 'number → quantity?: transactions of a block',
+    about: 'number → quantity?: transaction count by block number',
   },
-  eth_getBlockTransactionCountByHash: { ...light, about: 'hash → quantity?: the same by hash' },
-  eth_getUncleCountByBlockNumber: { ...light, ...byNumber, about: 'number → quantity?: uncles of a block' },
-  eth_getUncleCountByBlockHash: { ...light, about: 'hash → quantity?: the same by hash' },
+  eth_getBlockTransactionCountByHash: {
+    ...light,
+    about: 'hash → quantity?: transaction count by block hash',
+  },
+  eth_getUncleCountByBlockNumber: {
+    ...light,
+    ...byNumber,
+    about: 'number → quantity?: uncle count by block number',
+  },
+  eth_getUncleCountByBlockHash: { ...light, about: 'hash → quantity?: uncle count by block hash' },
   eth_getUncleByBlockNumberAndIndex: {
     ...light,
     ...byNumber,
-    about: 'number, index:quantity → Header?: an uncle of a block',
+    about: 'number, index:quantity → Header?: uncle by block number and index',
   },
-  eth_getUncleByBlockHashAndIndex: { ...light, about: 'hash, index:quantity → Header?: the same by hash' },
+  eth_getUncleByBlockHashAndIndex: {
+    ...light,
+    about: 'hash, index:quantity → Header?: uncle by block hash and index',
+  },
   eth_getTransactionByHash: {
     ...light,
-    about: 'hash → Transaction?: a transaction of a block or of the pool',
+    about: 'hash → Transaction?: included or pending transaction by hash',
   },
   eth_getTransactionByBlockHashAndIndex: {
     ...light,
-    about: 'hash, index:quantity → Transaction?: a transaction by its place in a block',
+    about: 'hash, index:quantity → Transaction?: transaction by block hash and index',
   },
   eth_getTransactionByBlockNumberAndIndex: {
     ...light,
     ...byNumber,
-    about: 'number, index:quantity → Transaction?: the same by number',
+    about: 'number, index:quantity → Transaction?: transaction by block number and index',
   },
-  eth_getRawTransactionByHash: { ...light, about: 'hash → bytes: a transaction as it was signed' },
+  eth_getRawTransactionByHash: { ...light, about: 'hash → bytes: raw signed transaction by hash' },
   eth_getRawTransactionByBlockHashAndIndex: {
     ...light,
-    about: 'hash, index:quantity → bytes: the same by its place in a block',
+    about: 'hash, index:quantity → bytes: raw signed transaction by block hash and index',
   },
   eth_getRawTransactionByBlockNumberAndIndex: {
     ...light,
     ...byNumber,
-    about: 'number, index:quantity → bytes: the same by number',
+    about: 'number, index:quantity → bytes: raw signed transaction by block number and index',
   },
   eth_getTransactionReceipt: {
     ...light,
-    about: 'hash → Receipt?: receipt of a transaction that a served block has',
+    about: 'hash → Receipt?: receipt of a transaction in a served block',
   },
   eth_getBlockReceipts: { ...light, ...at(0), about: 'block → Receipt[]?: all receipts of a block' },
   eth_getLogs: {
@@ -173,31 +201,35 @@ export const METHODS = {
   debug_getRawBlock: { ...light, about: 'block → bytes: RLP of a block' },
   debug_getRawHeader: { ...light, about: 'block → bytes: RLP of a header' },
   debug_getRawReceipts: { ...light, about: 'block → bytes[]?: receipts in their consensus encoding' },
-  debug_getRawTransaction: { ...light, about: 'hash → bytes: a transaction as it was signed' },
+  debug_getRawTransaction: { ...light, about: 'hash → bytes: raw signed transaction by hash' },
   debug_traceCall: {
     ...compute,
     ...at(1),
-    about: 'call, block?, options:object? → object: what a call does, as a tracer tells it',
+    about: 'call, block?, options:object? → object: trace of a call',
   },
   debug_traceTransaction: {
     ...compute,
-    about: 'hash, options:object? → object: what a transaction did, as a tracer tells it',
+    about: 'hash, options:object? → object: trace of a transaction',
   },
   debug_traceBlockByNumber: {
     ...compute,
     ...byNumber,
-    about: 'number, options:object? → object[]: the same of each transaction of a block',
+    about: 'number, options:object? → object[]: trace of each transaction, by block number',
   },
-  debug_traceBlockByHash: { ...compute, about: 'hash, options:object? → object[]: the same by hash' },
+  debug_traceBlockByHash: {
+    ...compute,
+    about: 'hash, options:object? → object[]: trace of each transaction, by block hash',
+  },
   debug_traceBlock: {
     ...compute,
     forwarded: false,
-    about: 'rlp:bytes, options:object? → object[]: the same of any block whose parent is known',
+    about:
+      'rlp:bytes, options:object? → object[]: trace of each transaction in an RLP block whose parent is known',
   },
   debug_traceBadBlock: {
     ...own,
     about:
-      'hash, options:object? → object[]: refused with "not found", because no invalid block reaches a replica',
+      'hash, options:object? → object[]: always fails with "not found", because no invalid block reaches a replica',
   },
   debug_intermediateRoots: {
     ...light,
@@ -207,92 +239,97 @@ export const METHODS = {
   trace_block: {
     ...compute,
     ...at(0),
-    about: "block → object[]: calls and rewards of a block, in Parity's form",
+    about: "block → object[]: call and reward traces of a block, in Parity's format",
   },
-  trace_transaction: { ...compute, about: 'hash → object[]?: calls of a transaction' },
-  trace_get: { ...compute, about: 'hash, path:quantity[] → object?: one call of a transaction' },
+  trace_transaction: { ...compute, about: 'hash → object[]?: call traces of a transaction' },
+  trace_get: { ...compute, about: 'hash, path:quantity[] → object?: one call trace of a transaction' },
   trace_filter: {
     ...compute,
     block: { index: 0, by: 'range' },
-    about: 'filter:traceFilter → object[]: calls by sender and recipient in a range of blocks',
+    about: 'filter:traceFilter → object[]: call traces in a block range, filtered by sender and recipient',
   },
   trace_call: {
     ...compute,
     ...at(2),
-    about: 'call, types:text[], block? → object: calls and changes of state that a call would make',
+    about: 'call, types:text[], block? → object: call traces and state diff of a call',
   },
   trace_callMany: {
     ...compute,
     ...at(1),
-    about: 'calls:object[], block? → object[]: the same of calls that follow each other',
+    about: 'calls:object[], block? → object[]: call traces and state diffs of a sequence of calls',
   },
   trace_replayTransaction: {
     ...compute,
-    about: 'hash, types:text[] → object: calls and changes of state of a transaction',
+    about: 'hash, types:text[] → object: call traces and state diff of a transaction',
   },
   trace_replayBlockTransactions: {
     ...compute,
     ...at(0),
-    about: 'block, types:text[] → object[]: the same of each transaction of a block',
+    about: 'block, types:text[] → object[]: call traces and state diff of each transaction in a block',
   },
   eth_sendRawTransaction: {
     ...submission,
-    about: 'transaction:bytes → hash: gives a signed transaction to the clients of all masters',
+    about: 'transaction:bytes → hash: submits a signed transaction to the execution clients of all masters',
   },
   eth_sendRawTransactionSync: {
     ...submission,
     forwarded: false,
-    about: 'transaction:bytes, timeoutMs:decimal? → Receipt: the same, and waits until a served block has it',
+    about:
+      'transaction:bytes, timeoutMs:decimal? → Receipt: submits a signed transaction and waits until it is in a served block',
   },
   eth_fillTransaction: {
     ...scan,
     about: 'call → object: a transaction with nonce, gas and fees, ready to be signed',
   },
-  eth_newFilter: { ...filter, about: 'filter → quantity: id of a new filter of logs' },
-  eth_newBlockFilter: { ...filter, about: '→ quantity: id of a new filter of block hashes' },
+  eth_newFilter: { ...filter, about: 'filter → quantity: id of a new log filter' },
+  eth_newBlockFilter: { ...filter, about: '→ quantity: id of a new block filter' },
   eth_newPendingTransactionFilter: {
     ...filter,
-    about: 'full:boolean? → quantity: id of a new filter of pending transactions',
+    about: 'full:boolean? → quantity: id of a new pending transaction filter',
   },
   eth_getFilterChanges: {
     ...filter,
-    about: 'id:quantity → object[]: logs, block hashes or transactions since the last read',
+    about: 'id:quantity → object[]: logs, block hashes or transactions since the last poll',
   },
   eth_getFilterLogs: { ...filter, about: 'id:quantity → Log[]: all logs that match the filter' },
-  eth_uninstallFilter: { ...filter, about: 'id:quantity → boolean: whether there was such a filter' },
+  eth_uninstallFilter: { ...filter, about: 'id:quantity → boolean: whether the filter existed' },
   txpool_status: { ...pool, about: '→ object: number of pending and queued transactions' },
-  txpool_content: { ...pool, about: '→ object: all transactions of the pool, by sender and nonce' },
-  txpool_contentFrom: { ...pool, about: 'address → object: those of one sender' },
-  txpool_inspect: { ...pool, about: '→ object: a line of text on each transaction of the pool' },
+  txpool_content: { ...pool, about: '→ object: all transactions in the pool, by sender and nonce' },
+  txpool_contentFrom: { ...pool, about: 'address → object: transactions of one sender in the pool' },
+  txpool_inspect: { ...pool, about: '→ object: one-line summary of each transaction in the pool' },
   eth_getRootHash: { ...pool, about: 'first:decimal, last:decimal → text: root of a checkpoint, on Polygon' },
   eth_getBorBlockReceipt: { ...pool, about: "hash → Receipt?: receipt of a block's state sync, on Polygon" },
   bor_getBlockReceiptsByBlockHash: {
     ...pool,
     about: 'hash → Receipt[]?: all receipts of a block, on Polygon',
   },
-  bor_getHeaderByHash: { ...pool, about: 'hash → Header?: header of a block, on Polygon' },
-  bor_getHeaderByNumber: { ...pool, about: 'number → Header?: the same by number' },
+  bor_getHeaderByHash: { ...pool, about: 'hash → Header?: header by block hash, on Polygon' },
+  bor_getHeaderByNumber: { ...pool, about: 'number → Header?: header by block number, on Polygon' },
   bor_getAuthor: { ...pool, about: 'block? → address: producer of a block, on Polygon' },
   bor_getCurrentProposer: { ...pool, about: '→ address: producer of the current sprint, on Polygon' },
   bor_getCurrentValidators: { ...pool, about: '→ object[]: current validators, on Polygon' },
   bor_getRootHash: { ...pool, about: 'first:decimal, last:decimal → text: root of a checkpoint, on Polygon' },
   bor_getSigners: { ...pool, about: 'number? → address[]: validators at a block, on Polygon' },
-  bor_getSignersAtHash: { ...pool, about: 'hash → address[]: the same by hash' },
+  bor_getSignersAtHash: { ...pool, about: 'hash → address[]: validators by block hash, on Polygon' },
   bor_getSnapshot: { ...pool, about: 'number? → object: validators at a block with their power, on Polygon' },
-  bor_getSnapshotAtHash: { ...pool, about: 'hash → object: the same by hash' },
-  bor_getSnapshotProposer: { ...pool, about: 'block? → address: producer whose turn a block is, on Polygon' },
+  bor_getSnapshotAtHash: {
+    ...pool,
+    about: 'hash → object: validators with their power by block hash, on Polygon',
+  },
+  bor_getSnapshotProposer: { ...pool, about: 'block? → address: in-turn producer of a block, on Polygon' },
   bor_getSnapshotProposerSequence: {
     ...pool,
     about: 'block? → object: all producers in their order for a block, on Polygon',
   },
   drover_status: {
     ...own,
-    about: '→ object: cluster, place on its feed, served, safe, final and verified block, oldest state',
+    about:
+      '→ object: cluster, feed position, oldest state, and the served, safe, finalized and verified blocks',
   },
   drover_getBlockDelta: {
     ...own,
     ...at(0),
-    about: 'block → object?: accounts and slots that a block has changed, with their values after it',
+    about: 'block → object?: accounts and slots that a block changed, with their new values',
   },
   drover_getStorageRange: {
     ...own,
@@ -315,7 +352,7 @@ export const METHODS = {
     ...submission,
     forwarded: false,
     about:
-      "transaction:bytes → hash: gives a signed transaction to the gateway's private relays, and to no public pool",
+      "transaction:bytes → hash: submits a signed transaction only to the gateway's private relays, never to a public pool",
   },
   rpc_modules: { ...own, about: '→ object: namespaces with their versions' },
   'rpc.discover': { ...own, about: '→ object: this list as an OpenRPC document' },
@@ -323,7 +360,7 @@ export const METHODS = {
 
 const BY_NAME: ReadonlyMap<string, Method> = new Map(Object.entries(METHODS))
 
-/** Undefined where there is no such method. */
+/** Looks up a method by name. Returns undefined if it does not exist. */
 export function methodOf(name: string): Method | undefined {
   return BY_NAME.get(name)
 }

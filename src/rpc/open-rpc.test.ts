@@ -18,7 +18,7 @@ interface Document {
 
 const { methods } = openRpcDocument('drover/test') as unknown as Document
 
-test('the document names each method with its parameters and its result', () => {
+test('openRpcDocument lists every method with its parameters and result', () => {
   assert.deepEqual(
     methods.map(({ name }) => name),
     Object.keys(METHODS),
@@ -34,7 +34,7 @@ test('the document names each method with its parameters and its result', () => 
   assert.deepEqual(receipt?.result.schema, { anyOf: [schema('Receipt'), { type: 'null' }] })
 })
 
-test('optional parameters come last, because parameters are given by position', () => {
+test('optional parameters come last in every method, because parameters are positional', () => {
   for (const { name, params } of methods) {
     const order = params.map(({ required }) => required)
     assert.deepEqual(
@@ -45,7 +45,7 @@ test('optional parameters come last, because parameters are given by position', 
   }
 })
 
-test('the parameter that names a block is where the gateway looks for it', () => {
+test("Method.block points at the block parameter of the method's signature", () => {
   for (const [i, method] of Object.values(METHODS).entries())
     if ('block' in method)
       assert.match(

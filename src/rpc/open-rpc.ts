@@ -1,13 +1,17 @@
-/** The OpenRPC document of rpc.discover (spec.open-rpc.org, 1.3.2), made from the table of methods. */
+/** Generates the OpenRPC document of `rpc.discover` (spec.open-rpc.org, 1.3.2) from the method table. */
 import type { Json } from './encode/encode.ts'
 import { METHODS } from './method-table.ts'
 import { type Signature, signatureOf, TYPES } from './signature.ts'
 
-/** @param version of the node that answers */
+/**
+ * Builds the OpenRPC document that describes every method.
+ *
+ * @param version the server's version string
+ */
 export function openRpcDocument(version: string): Json {
   return {
     openrpc: '1.3.2',
-    info: { title: 'Drover', version, description: 'JSON-RPC of an Ethereum node, answered by replicas' },
+    info: { title: 'Drover', version, description: 'Ethereum JSON-RPC API, served by read replicas' },
     methods: Object.entries(METHODS).map(([name, method]) => {
       const { params, result, text } = signatureOf(method)
       return {

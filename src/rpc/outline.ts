@@ -1,6 +1,7 @@
 /**
- * Checks the limits of a JSON body before parsing, because 8 MB of `{},` would become 171 MB of objects. Also
- * finds the elements of a batch. It does not validate the JSON; JSON.parse does that afterwards.
+ * Pre-parse scan of a JSON body: checks its limits and finds the elements of a batch. The limits must be
+ * checked before parsing, because 8 MB of `{},` would become 171 MB of objects. The scan does not validate
+ * the JSON; JSON.parse does that afterwards.
  */
 export interface OutlineLimits {
   readonly elementsMax: number
@@ -16,7 +17,7 @@ export type Outline =
   | { readonly kind: 'tooManyElements'; readonly ranges: readonly (readonly [from: number, to: number])[] }
   | { readonly kind: 'malformed' | 'tooDeep' | 'tooManyValues' }
 
-// 1 quote, 2 opens, 3 closes, 4 comma
+// Character classes: 1 quote, 2 opening bracket, 3 closing bracket, 4 comma
 const CLASS = new Uint8Array(128)
 CLASS['"'.charCodeAt(0)] = 1
 for (const open of '[{') CLASS[open.charCodeAt(0)] = 2
@@ -70,7 +71,7 @@ function endOfString(text: string, quote: number): number {
   return text.length
 }
 
-/** Without the spaces that JSON allows around a value. String.trim takes others too. */
+/** Trims JSON whitespace. `String.prototype.trim` would also remove characters that JSON does not allow. */
 export function trimmed(text: string): string {
   const from = skipSpace(text, 0)
   let to = text.length

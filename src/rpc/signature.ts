@@ -1,6 +1,8 @@
 /**
- * Parses the signatures in the table of methods. A line is `name:type, name? → type: text`. Without a type,
- * the name is also the type. `?` marks a value that may be omitted or null, and `[]` a list.
+ * Parses the signatures in the method table.
+ *
+ * A signature is `name:type, name? → type: text`. If the type is omitted, the name is also the type. `?`
+ * marks a value that may be omitted or null, and `[]` a list.
  */
 import { assert } from '#lib/assert.ts'
 import type { Json } from './encode/encode.ts'
@@ -29,7 +31,7 @@ const NUMBER = {
   anyOf: [HEX('[0-9a-f]{1,16}'), { enum: ['latest', 'safe', 'finalized', 'earliest', 'pending'] }],
 }
 
-/** JSON Schemas. Those in capitals are the objects of the execution API's specification. */
+/** JSON Schemas by type name. Capitalised names are objects of the Ethereum execution API specification. */
 export const TYPES = {
   address: HEX('[0-9a-fA-F]{40}'),
   block: {
@@ -38,7 +40,7 @@ export const TYPES = {
   },
   boolean: { type: 'boolean' },
   bytes: HEX('([0-9a-f]{2})*'),
-  call: { description: 'from, to, gas, value, input and the like of a transaction', type: 'object' },
+  call: { description: 'transaction fields such as from, to, gas, value and input', type: 'object' },
   decimal: { type: 'number' },
   filter: { description: 'fromBlock and toBlock, or blockHash; address; topics', type: 'object' },
   hash: HEX('[0-9a-f]{64}'),
@@ -58,10 +60,10 @@ export const TYPES = {
   Transaction: { type: 'object' },
 } as const satisfies Record<string, Json>
 
-/** Asserts that each type is one of TYPES. */
+/** Parses a method's signature, and asserts that each of its types is in TYPES. */
 export function signatureOf({ about }: Pick<Method, 'about'>): Signature {
   const parts = /^(.*)→ (\S+): (.+)$/.exec(about)
-  assert(parts !== null, `"${about}" has the form of a signature`)
+  assert(parts !== null, `malformed method signature "${about}"`)
   const [, params = '', result = '', text = ''] = parts
   return {
     params: params.split(',').flatMap((param) => (param.trim() === '' ? [] : [readParam(param.trim())])),
@@ -77,6 +79,6 @@ function readParam(param: string): Param {
 
 function readType(written: string): Type {
   const [, name = '', list, optional] = /^(\w+)(\[\])?(\?)?$/.exec(written) ?? []
-  assert(Object.hasOwn(TYPES, name), `"${written}" is a type of the table of types`)
+  assert(Object.hasOwn(TYPES, name), `unknown type "${written}" in method signature`)
   return { type: name as TypeName, isList: list !== undefined, mayBeNull: optional !== undefined }
 }

@@ -1,11 +1,12 @@
-/** The error for a method that is not in the table. */
+/** Builds the error for a JSON-RPC method that is not in the method table. */
 import { unsubscribed } from './decode/subscription.ts'
 import type { Call } from './envelope.ts'
 import { CODE, type RpcError, RpcFailure } from './errors.ts'
 
 /**
- * As in geth, names that end in `_subscribe` or `_unsubscribe` in any namespace get their own errors. Only a
- * WebSocket has subscriptions, and it answers these calls itself.
+ * Returns geth's error for an unknown method. As in geth, names that end in `_subscribe` or `_unsubscribe`
+ * get their own errors in any namespace. Only WebSockets support subscriptions, and their sessions handle
+ * these calls themselves.
  */
 export function unknownMethod({ method, params }: Pick<Call, 'method' | 'params'>): RpcError {
   if (method.endsWith('_subscribe'))

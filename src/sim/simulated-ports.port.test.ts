@@ -1,4 +1,4 @@
-/** The simulated ports fulfil the same contracts as the real ones. */
+/** Runs the contract tests of the real I/O implementations against their simulated counterparts. */
 import { keyValueContract } from '#io/storage/key-value.contract.ts'
 import { transportContract } from '#io/net/transport.contract.ts'
 import { recordLogContract } from '#io/record-log/record-log.contract.ts'
@@ -17,7 +17,7 @@ import type { Life } from './world/life.ts'
 import { SimProcess } from './world/process.ts'
 import { createWorld } from './world/world.ts'
 
-/** An idle process, which provides the simulated ports. */
+/** Starts an idle process to own the simulated I/O. */
 function idle(name: string, world = createWorld(1, 'short')): Life {
   const process = new SimProcess(name, world, () => new Promise(() => {}))
   process.start()

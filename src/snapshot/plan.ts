@@ -1,6 +1,6 @@
 /**
- * The availability and cost of several independent clusters. A cluster is an execution client with its master
- * and its replicas.
+ * Capacity planning for `drover plan`: the availability and cost of several independent clusters. A cluster
+ * is one execution client with its master and replicas.
  */
 const YEAR_MS = 365.25 * 86_400_000
 const GB = 1e9
@@ -19,12 +19,18 @@ export interface PlanInputs {
   readonly terabyteCost: number
 }
 
+/**
+ * Computes the availability (0 to 1), downtime per year in milliseconds, machine count, disk bytes and
+ * monthly cost of a deployment. Clusters are assumed to fail independently.
+ */
 export function planOf(inputs: PlanInputs) {
   const { mtbfMs, mttrMs, clusters, replicas, clientBytes, snapshotBytes, feedBytes } = inputs
-  // Ether Cattle's formula, a = 1 − (1 − mtbf / (mttr + mtbf))^N. The complement keeps its precision.
+  // Ether Cattle's formula, a = 1 − (1 − mtbf / (mttr + mtbf))^N. Computing the complement preserves
+  // precision.
   const down = (mttrMs / (mttrMs + mtbfMs)) ** clusters
   const machines = clusters * (1 + replicas)
-  // Replicas and the repository hold two bases while a new one comes. The repository has a copy of one client too.
+  // Replicas and the repository hold two bases while a new one is written. The repository also holds one
+  // client backup.
   const diskBytes =
     clusters * (clientBytes + feedBytes + replicas * 2 * snapshotBytes) + 2 * snapshotBytes + clientBytes
   const cost = machines * inputs.machineCost + (diskBytes / (1_000 * GB)) * inputs.terabyteCost

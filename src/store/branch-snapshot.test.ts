@@ -59,7 +59,7 @@ function blockOf({ balances, values, cleared, logs }: Plan, extra: string): Next
   }
 }
 
-test('reading a branch beside the chain equals reading a store where the branch is canonical', () => {
+test('branchSnapshot returns the same data as a store in which the branch is canonical', () => {
   fc.assert(
     fc.property(plans, plans, plans, (common, branch, chain) => {
       const builder = createChainBuilder()
@@ -89,7 +89,9 @@ test('reading a branch beside the chain equals reading a store where the branch 
   )
 })
 
-/** All data of a snapshot for the blocks up to one, and for some blocks above it, which must not exist. */
+/**
+ * Collects all data of a snapshot up to block `last`, and for a few blocks above it, which must not exist.
+ */
 function told(snapshot: Snapshot, last: number): unknown {
   return Array.from({ length: last + 3 }, (_, number) => {
     const hash = snapshot.hashAt(number)

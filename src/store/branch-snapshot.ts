@@ -1,7 +1,7 @@
 /**
- * A snapshot of a branch that is not canonical. It combines a snapshot of the chain, up to the block where
- * the branch begins, with the branch's own blocks in memory. It is read by number like any snapshot. The
- * branch's transactions cannot be found by hash.
+ * Presents a non-canonical branch as a store snapshot. Blocks up to the fork point come from a snapshot of
+ * the canonical chain, and the branch's own blocks come from memory. Blocks are read by number as in any
+ * snapshot, but transactions cannot be looked up by hash.
  */
 import type { Address, BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
@@ -26,16 +26,19 @@ const TOPIC_BYTES = 32
 const ADDRESS_BYTES = 20
 
 /**
- * @param frames at least one, each the parent of the next, the first a child of a block of the snapshot's chain
- * @param pace asked before each block of the branch that a state or trie is made of
+ * Creates a snapshot whose chain ends with the blocks of `frames`.
+ *
+ * @param frames at least one frame, each the parent of the next; the first one's parent must be canonical in
+ *   `snapshot`
+ * @param pace called before each branch block that is applied to a state or trie
  */
 export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pace: Pace = unpaced): Snapshot {
   const [first] = frames
-  assert(first !== undefined, 'a branch has a block')
+  assert(first !== undefined, 'a branch must have at least one block')
   const from = first.block.header.number
   assert(
     snapshot.hashAt(from - 1) === first.block.header.parentHash,
-    'the first block of a branch has its parent on the chain',
+    'the parent of a branch must be canonical',
   )
   const head: BlockRef = refOf((frames.at(-1) as Frame).block.header)
   const numbers = new Map<BlockHash, number>(
@@ -59,7 +62,7 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
   let changedSlots: ChangedKeys['slots'] | undefined
   return {
     ...snapshot,
-    // Every state of the branch stands on that of the block below it.
+    // Every state of the branch is built on the state at the fork point.
     historyFrom: from - 1 < snapshot.historyFrom ? head.number + 1 : snapshot.historyFrom,
     heads: { ...snapshot.heads, head },
     hashAt,
@@ -193,6 +196,10 @@ export interface BlockChanges extends Pick<Frame, 'delta'> {
   readonly block: Pick<Frame['block'], 'header'>
 }
 
+/**
+ * Applies the deltas of `frames` on top of `base` in memory, and returns the resulting state. `pace` is
+ * called before each block.
+ */
 export function stateAfter(base: StateView, frames: readonly BlockChanges[], pace: Pace): StateView {
   const state = new StagedState(base)
   for (const { delta } of frames) {
@@ -235,7 +242,7 @@ function receiptsOf({ block: { transactions, senders }, receipts }: Frame): read
   let firstLogIndex = 0
   return receipts.map((receipt, i): StoredReceipt => {
     const transaction = transactions[i]
-    assert(transaction !== undefined, 'a receipt has its transaction')
+    assert(transaction !== undefined, 'every receipt must have a transaction')
     const created = transaction.to === undefined && {
       contractAddress: createdAddress(senders[i] as Address, effectiveNonce(transaction, receipt.extra)),
     }

@@ -1,7 +1,11 @@
 /**
- * State at one block B. A waiting block up to B has the value, the newest one first. Else the tables have the latest
- * merged value of each key, and history has the previous value for each change. So the value is in the first history
- * entry above B, or, if there is none, in the tables.
+ * The flat state: reads accounts, slots and code as of one block B, without a trie.
+ *
+ * The state tables hold the latest merged value of each key, and history holds the previous value for each
+ * change. A read therefore checks, in this order:
+ * 1. the diff layers up to B, newest first;
+ * 2. the first history entry above B;
+ * 3. the state tables.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
@@ -24,12 +28,12 @@ export function flatState(
   return new FlatState(tx, place, holes)
 }
 
-/** The state of the tables, in a store where no block waits. */
+/** Returns a view of the state tables alone, for a store without diff layers. */
 export function latestState(tx: Pick<ReadTx, 'get' | 'seek' | 'next'>, head: number): StateView {
   return flatState(tx, { number: head, head, widening: NOT_WIDENED, waiting: [] })
 }
 
-/** Where the state after block `number` is found. */
+/** Returns the position from which {@link flatState} reads the state after block `number`. */
 export function placeOf(number: number, status: Readonly<Status>, waiting: WaitingBlocks): Place {
   return { number, head: status.waiting.merge?.to ?? mergedTo(status), widening: status.widening, waiting }
 }
@@ -39,20 +43,20 @@ const SLOTS = 1n << 256n
 
 interface Place {
   readonly number: number
-  /** The newest block of which the tables have any change. */
+  /** The newest block of which the tables contain any change. */
   readonly head: number
   readonly widening: Widening
   readonly waiting: WaitingBlocks
 }
 
 interface Holes {
-  /** A key without a row is missing, unless the base has it. */
+  /** If true, a key without a row is missing, unless the base layers have it. */
   readonly hasHoles: boolean
-  /** What the store stands on; read only where it has no row. */
+  /** Opens the base layers, which are read only for keys without a row. */
   readonly below?: (() => BaseReader) | undefined
 }
 
-// Shared by all views, because each read fills and uses a probe at once.
+// Shared by all views, which is safe because each read fills and uses a probe synchronously.
 const accountProbe = makeProbe(ACCOUNT_KEY_BYTES, Tag.account)
 const slotProbe = makeProbe(SLOT_KEY_BYTES, Tag.slot)
 
@@ -96,7 +100,7 @@ class FlatState implements StateView {
   hasStorage(address: Address): boolean {
     const { number, head, waiting } = this.#place
     if (number >= head) return filledSlots(this.#tx, waiting, { address, number }).next().done !== true
-    // Only a master that derives an old block again comes here. Its short history bounds the walk.
+    // Only a master that re-derives an old block gets here, and its short history bounds the scan.
     const place = { ...this.#place, waiting: waiting.filter((block) => block.number <= number) }
     const value = new Uint8Array(32)
     for (let from = 0n; from < SLOTS; ) {

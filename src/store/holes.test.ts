@@ -14,7 +14,7 @@ import { createChainBuilder, makeAddress } from './testing/frame-builder.ts'
 import type { Store } from './store.ts'
 
 const FIRST_NUMBER = 300
-/** Accounts whose state the store was never given; blocks change some of them. */
+/** Accounts whose initial state the store never received. Blocks change some of them. */
 const HOLDERS = [0, 1, 2, 3]
 const CODE_HASH = fromHex(EMPTY_CODE_HASH)
 
@@ -26,7 +26,7 @@ interface State {
 const FIRST: State = { balances: [5n, 0n, 7n, 8n], values: [1n, 2n, 0n, 3n] }
 const KEY = bigintTo(1n, 32)
 
-test('a store without a first state knows exactly what blocks have changed since', () => {
+test('a partial-state store has exactly the keys that blocks changed since its start block', () => {
   const change = fc.record({ holder: fc.nat(2), balance: fc.bigInt(0n, 2n), value: fc.bigInt(0n, 2n) })
   const step = fc.oneof(
     { weight: 3, arbitrary: fc.array(change, { maxLength: 3 }) },
@@ -70,7 +70,7 @@ test('a store without a first state knows exactly what blocks have changed since
   )
 })
 
-test('many blocks applied at once leave absent keys known as absent', () => {
+test('bulk apply on a partial-state store records deleted keys as absent, not missing', () => {
   const { store, chain } = begin()
   const after = { balances: [0n, 0n, 7n, 8n], values: [0n, 2n, 0n, 3n] }
   const frame = frameBetween(FIRST, after, (changes) => chain.next(changes))
@@ -86,7 +86,7 @@ test('many blocks applied at once leave absent keys known as absent', () => {
   snapshot.release()
 })
 
-test('the first block of such a store has its header and the hashes below it, and no body', () => {
+test('a partial-state store has the header and ancestor hashes of its start block, but no body', () => {
   const { store, chain } = begin()
   const { header } = chain.genesis
   const snapshot = store.snapshot()
@@ -102,7 +102,7 @@ test('the first block of such a store has its header and the hashes below it, an
   snapshot.release()
 })
 
-test('a store that begins without a state refuses to keep a trie', () => {
+test('initialise rejects a state trie for a partial-state store', () => {
   const chain = createChainBuilder({ number: FIRST_NUMBER })
   const store = openStore(memoryKeyValue(), { compress: stored, trie: true })
   assert.throws(

@@ -1,4 +1,4 @@
-/** The identity of a store, its first block, and its heads. */
+/** Types that describe a store: its identity, its start block, its position in the feed and its heads. */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Row } from '#io/storage/key-value.ts'
@@ -9,14 +9,17 @@ export interface StoreIdentity {
   readonly cluster: string
   readonly chainId: bigint
   readonly genesisHash: BlockHash
-  /** Of the first master's client, in decimal. Undefined where the feed does not say it. */
+  /**
+   * The network id of the first master's execution client, in decimal. Undefined if the feed does not include
+   * it.
+   */
   readonly networkId?: string
   readonly generation: number
   /** Identity of the log (see RecordLog.identity). */
   readonly feed: string
   /**
-   * `config` of the chain's genesis as JSON text, where the store began at a living client's block. Else the
-   * genesis file has it.
+   * The genesis `config` as JSON text, if the store started at a block of a running node. Otherwise the
+   * config comes from the genesis file.
    */
   readonly chainConfig?: string
   /** Present where the store holds only this part of the chain. */
@@ -24,32 +27,32 @@ export interface StoreIdentity {
 }
 
 /**
- * The first block of a store that begins in the middle of a chain. It was not given the state of that block,
- * so a key that no block has changed since is missing, not absent.
+ * The first block of a store that starts in the middle of a chain. The store does not receive that block's
+ * state, so a key that no block has changed since is missing, not absent.
  */
 export interface LivingStart {
   readonly header: Header
-  /** Hashes of the blocks below in ascending order, n × 32. */
+  /** Hashes of the preceding blocks in ascending order, 32 bytes each. */
   readonly hashesBelow: Uint8Array
-  /** Present where the store begins in the middle of a feed, too. */
+  /** Present if the store also starts in the middle of a feed. */
   readonly joined?: FeedPlace
 }
 
-/** A fork that a master has told. */
+/** A hard fork that a master has reported. */
 export interface StoredFork extends ToldFork {
-  /** The master's id. Empty for a fork that the chain has passed. */
+  /** The reporting master's id. Empty for a fork that is already active. */
   readonly by: string
 }
 
-/** What a store knows of its feed at one position. */
+/** Everything a store needs to resume reading its feed at one position. */
 export interface FeedPlace {
-  /** The next one to read. */
+  /** The position of the next record to read. */
   readonly position: number
   readonly machine: Uint8Array
   readonly marks: Pick<Heads, 'safe' | 'finalized'>
-  /** The store's row of the forks that masters have told. */
+  /** The store's encoded row of forks that masters have reported. */
   readonly forks?: Uint8Array
-  /** All rows of side frames. */
+  /** All rows of the side-chain table. */
   readonly side: readonly Row[]
 }
 

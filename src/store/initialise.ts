@@ -1,7 +1,7 @@
 /**
- * Writes the first state of a store. The state may be too large for one transaction, so a mark is written
- * first and the identity last. A store that still has the mark is emptied and written again. A store without
- * identity is never read.
+ * Initialises a store from a genesis state or a start block. The state may be too large for one transaction,
+ * so a marker is written first and the identity last. A store that still has the marker is cleared and
+ * initialised again, and a store without an identity is never read.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Block, refOf } from '#chain/block/frame.ts'
@@ -39,7 +39,7 @@ import { buildTrie } from './trie/build.ts'
 import { NOT_WIDENED } from './bulk/stretches.ts'
 import { BASE_KEY } from './chunks/base-mark.ts'
 
-/** Limit of rows in one transaction, because LMDB's list of dirty pages is bounded. */
+/** Maximum rows per transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 30_000
 const HASH_BYTES = 32
 
@@ -54,7 +54,10 @@ export function initialiseStore(
   else kv.write((tx) => beginInTheMiddle(tx, identity, start))
 }
 
-/** The chain's rows begin with the block after this one, because the body of this one is not on the feed. */
+/**
+ * Initialises a partial-state store at its start block. Full blocks are stored only from the next block on,
+ * because the start block's body is not on the feed.
+ */
 export function beginInTheMiddle(tx: WriteTx, identity: StoreIdentity, start: LivingStart): void {
   putFirstBlock(tx, start)
   putStatus(tx, statusInTheMiddle(start))
@@ -78,7 +81,7 @@ export function putFeedPlace(tx: WriteTx, { position, machine, marks, side, fork
 
 function putFirstBlock(tx: WriteTx, { header, hashesBelow }: LivingStart): void {
   const count = hashesBelow.length / HASH_BYTES
-  assert(count <= header.number, 'there are no more blocks below the first than its number')
+  assert(count <= header.number, 'the start block must not have more ancestor hashes than ancestors')
   for (let i = 0; i < count; i++)
     putHash(tx, header.number - count + i, hashesBelow.subarray(HASH_BYTES * i, HASH_BYTES * (i + 1)))
   putHeader(sinkInto(tx), header, [])
@@ -89,8 +92,8 @@ function statusInTheMiddle({ header }: LivingStart): Status {
 }
 
 /**
- * Makes everything in the store void, in the transaction of the caller, whose status becomes that of the new store.
- * `finishRestart` does the rest.
+ * Invalidates the store's contents within the caller's transaction, and resets `status` to that of a new
+ * store at `start`. {@link finishRestart} completes the restart.
  */
 export function restartAt(tx: WriteTx, status: Status, start: LivingStart): void {
   const { sequence, position } = status
@@ -108,7 +111,10 @@ export function restartAt(tx: WriteTx, status: Status, start: LivingStart): void
   putRestart(tx, start)
 }
 
-/** Empties a store that `restartAt` has made void, and writes its first block. Any other store stays as it is. */
+/**
+ * Clears a store that {@link restartAt} has invalidated, and writes its start block. Does nothing to any
+ * other store.
+ */
 export function finishRestart(kv: KeyValue): void {
   const reader = kv.read()
   const start = readRestart(reader)
@@ -157,19 +163,23 @@ export function firstStatus(head: BlockRef): Status {
   }
 }
 
-/** @throws Fault store/state-root */
+/**
+ * Checks the root of the initial state against the first block's header.
+ *
+ * @throws Fault store/state-root
+ */
 export function refuseOtherRoot(root: Uint8Array, { header }: Pick<Genesis, 'header'>): void {
   // anvil's block 0 always has the root of the empty state. Its block 1 has a correct root.
   if (equalBytes(root, header.stateRoot) || toHex(header.stateRoot) === EMPTY_TRIE_ROOT) return
   const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
   throw new Fault(
     'store/state-root',
-    `the first block has state root ${expected}, but the given genesis state has ${computed}: give the genesis file of this chain, or start without --trie`,
+    `genesis state root mismatch (header has ${expected}, computed ${computed}): use the genesis file of this chain, or start without --trie`,
     { expected, computed },
   )
 }
 
-/** Removes everything except the mark. */
+/** Writes the initialisation marker and removes everything else. */
 export function emptyStore(kv: KeyValue): void {
   kv.write((tx) => {
     removeParts(tx, 'meta', IDENTITY_KEY)

@@ -1,6 +1,6 @@
 /**
- * Metadata of the store: its identity as readable text, and its status. The status is one small row that
- * every commit rewrites, so binding a snapshot needs one read.
+ * Store metadata: the identity, stored as readable JSON, and the status. The status is one small row that
+ * every commit rewrites, so opening a snapshot takes a single read.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
@@ -15,7 +15,7 @@ import { getParts, removeParts, replaceParts } from './parts.ts'
 import { NOT_WIDENED, type Widening } from './bulk/stretches.ts'
 import { configText } from '#chain/fork/later-forks.ts'
 
-/** Version of the byte layouts in this folder. */
+/** Schema version of the store's row layouts. */
 export const SCHEMA = 1
 
 export const IDENTITY_KEY = utf8('identity')
@@ -33,26 +33,29 @@ export interface Status {
   position: number
   historyFrom: number
   chainFrom: number
-  /** So many blocks below chainFrom were copied later. They are stored and indexed too. */
+  /** The number of blocks below `chainFrom` that backfill has stored and indexed. */
   olderBlocks: number
-  /** The index of logs covers all blocks from chainFrom to this one. */
+  /** The log index covers all blocks from `chainFrom` to this one. */
   indexed: number
   /**
    * The state or the head is moving to this block or further, in several transactions. Until then the store
    * must not be served.
    */
   catchingUpTo: number | undefined
-  /** The progress of moving history into wider stretches. */
+  /** The progress of compacting history into wider segments. */
   widening: Widening
   heads: Heads
   waiting: Waiting
 }
 
-/** The newest blocks, which the tables of the state do not have whole (store/diff-layers/README.md). */
+/**
+ * Describes the diff layers: the newest blocks, which are not fully merged into the state tables
+ * (store/diff-layers/README.md).
+ */
 export interface Waiting {
   readonly blocks: number
   readonly changes: number
-  /** The tables have the blocks up to `to` for all tagged keys below `next`. */
+  /** The merge in progress: the tables include the blocks up to `to` for all tagged keys below `next`. */
   readonly merge: { readonly to: number; readonly next: Uint8Array } | undefined
   /** Counts undone blocks. While it stays the same, a block's number identifies its changes. */
   readonly undone: number
@@ -60,18 +63,26 @@ export interface Waiting {
 
 export const NONE_WAITING: Waiting = { blocks: 0, changes: 0, merge: undefined, undone: 0 }
 
-/** The last block that the tables of the state have whole. */
+/** Returns the last block that is fully merged into the state tables. */
 export function mergedTo({ heads, waiting }: Readonly<Status>): number {
   return heads.head.number - waiting.blocks
 }
 
-/** @throws Fault store/schema */
+/**
+ * Reads the store's identity, or returns undefined if the store is not initialised.
+ *
+ * @throws Fault store/schema
+ */
 export function readIdentity(tx: Pick<ReadTx, 'get'>): StoreIdentity | undefined {
   const row = getParts(tx, 'meta', IDENTITY_KEY)
   return row && decodeIdentity(row)
 }
 
-/** @throws Fault store/schema */
+/**
+ * Decodes an identity row.
+ *
+ * @throws Fault store/schema if this release cannot read the schema
+ */
 export function decodeIdentity(row: Uint8Array): StoreIdentity {
   const stored = JSON.parse(fromUtf8(row)) as Record<string, unknown>
   if (stored['version'] !== SCHEMA) throw unsupportedSchema(stored['version'])
@@ -122,8 +133,8 @@ export function readStatus(tx: Pick<ReadTx, 'get'>): Status {
 }
 
 /**
- * A reader of the status that caches the last result, because most reads see the same commit as the one
- * before.
+ * Creates a status reader that caches its last result, because most reads see the same commit as the previous
+ * one.
  */
 export function createStatusReader(): (tx: Pick<ReadTx, 'get'>) => Readonly<Status> {
   let read: { readonly row: Uint8Array; readonly status: Readonly<Status> } | undefined
@@ -137,7 +148,7 @@ export function createStatusReader(): (tx: Pick<ReadTx, 'get'>) => Readonly<Stat
 
 function statusRow(tx: Pick<ReadTx, 'get'>): Uint8Array {
   const row = tx.get('meta', STATUS_KEY)
-  assert(row !== undefined, 'a store is initialised before it is read')
+  assert(row !== undefined, 'a store must be initialised before it is read')
   return row
 }
 
@@ -201,7 +212,7 @@ export function putMachine(tx: WriteTx, state: Uint8Array): void {
   replaceParts(tx, 'meta', MACHINE_PREFIX, state)
 }
 
-/** True where the store keeps a state trie. This is decided when the store is created. */
+/** Reports whether the store maintains a state trie. This is fixed when the store is created. */
 export function readKeepsTrie(tx: Pick<ReadTx, 'get'>): boolean {
   return tx.get('meta', TRIE_KEY) !== undefined
 }
@@ -211,8 +222,8 @@ export function putKeepsTrie(tx: WriteTx): void {
 }
 
 /**
- * True where the store began without a state. A key without a row is then missing, and the row of an absent key is
- * empty. This is decided when the store is created.
+ * Reports whether the store has partial state because it started without one. A key without a row is then
+ * missing, and an absent key has an empty row. This is fixed when the store is created.
  */
 export function readHasHoles(tx: Pick<ReadTx, 'get'>): boolean {
   return tx.get('meta', HOLES_KEY) !== undefined
@@ -222,7 +233,7 @@ export function putHasHoles(tx: WriteTx): void {
   tx.put('meta', HOLES_KEY, utf8('a key without a row is missing'))
 }
 
-/** The first block of a store that is being emptied to begin again there. */
+/** Reads the start block of an unfinished restart, if there is one. */
 export function readRestart(tx: Pick<ReadTx, 'get'>): LivingStart | undefined {
   const row = getParts(tx, 'meta', RESTART_KEY)
   if (row === undefined) return undefined

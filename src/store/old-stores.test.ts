@@ -1,7 +1,8 @@
 /**
- * Stores outlive releases. `testdata/store-N.txt` has the rows of a small store with schema N, as the release that
- * brought the schema wrote them. Each of them must open, answer and go on: a release that changes a layout converts the
- * store in place. `UPDATE=1` writes the file of the newest schema, once, with the release that brings it.
+ * Backward compatibility of the store's schema. `testdata/store-N.txt` holds the rows of a small store, as
+ * written by the release that introduced schema N. Each must still open, serve reads and accept new blocks,
+ * so a release that changes a layout has to migrate the store in place. Run with `UPDATE=1` once, in the
+ * release that introduces a schema, to write its file.
  */
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'
@@ -31,7 +32,10 @@ const KEY = bigintTo(3n, 32)
 const CODE = utf8('contract')
 const account = (balance: bigint, codeHash = fromHex(EMPTY_CODE_HASH)) => ({ nonce: 1n, balance, codeHash })
 
-/** Three blocks, so that there is history and a waiting block; a log; a side frame; the machine of a feed. */
+/**
+ * Writes a sample store: three blocks (for history and a diff layer), a log, a side-chain frame and
+ * fork-choice state.
+ */
 function writeStore(): KeyValue {
   const chain = createChainBuilder({ accounts: [{ address: ALICE, after: account(5n) }] })
   const kv = memoryKeyValue()
@@ -77,12 +81,12 @@ if (process.env['UPDATE'] === '1') {
   writeFileSync(new URL(NEWEST, FOLDER), `${lines.join('\n')}\n`)
 }
 
-test('the newest schema has its rows in testdata, so that later releases can be held to them', () => {
+test('testdata has a fixture of the newest schema for later releases to test against', () => {
   assert.ok(existsSync(new URL(NEWEST, FOLDER)), `run this test with UPDATE=1 to write ${NEWEST}`)
 })
 
 for (const name of readdirSync(FOLDER)) {
-  test(`${name} opens, answers and goes on`, () => {
+  test(`${name} opens, serves reads and accepts new blocks`, () => {
     const kv = load(readFileSync(new URL(name, FOLDER), 'utf8'))
     const store = openStore(kv, { compress: stored })
     const snapshot = store.snapshot()
@@ -113,7 +117,7 @@ for (const name of readdirSync(FOLDER)) {
     assert.deepEqual([history, changes, postings, storage], [[], [], [], []])
   })
 
-  test(`${name} keeps its history and its index while newer rows are added and widened`, () => {
+  test(`${name} keeps its history and log index while newer rows are added and widened`, () => {
     const store = openStore(load(readFileSync(new URL(name, FOLDER), 'utf8')), { compress: stored })
     const chain = createChainBuilder()
     let header = inSnapshot(store, (snapshot) => snapshot.header(3)) as Header

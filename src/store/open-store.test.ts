@@ -16,7 +16,7 @@ import { stored } from './testing/stored.ts'
 
 const open = (kv: KeyValue): Store => openStore(kv, { compress: stored, policy: EAGER_MERGES })
 
-test('after any sequence of commands, every block within the horizon has its right state', async () => {
+test('the store matches the model at every retained block after any sequence of commands', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(command, { maxLength: 14 }), async (commands) => {
       const kv = memoryKeyValue()
@@ -28,7 +28,7 @@ test('after any sequence of commands, every block within the horizon has its rig
   )
 })
 
-/** A store that has applied only the remaining blocks. */
+/** Builds a store by applying only the blocks that remained canonical. */
 function builtDirectly({ frames, genesis, identity, historyFrom }: Outcome): KeyValue {
   const kv = memoryKeyValue()
   const store = open(kv)
@@ -38,7 +38,7 @@ function builtDirectly({ frames, genesis, identity, historyFrom }: Outcome): Key
   return kv
 }
 
-test('a reorg is one commit: readers see the old branch or the new one', () => {
+test('a reorg is atomic: readers see either the old branch or the new one', () => {
   const { store, builder } = started()
   const [a1, a2] = [builder.next({ extra: 'a' }), builder.next({ extra: 'a' })]
   const b1 = builder.next({ parent: builder.genesis, extra: 'b' })
@@ -64,7 +64,7 @@ test('a reorg is one commit: readers see the old branch or the new one', () => {
   after.release()
 })
 
-test('marks, machine state and side frames of any size are stored, and a later commit replaces them', () => {
+test('commit stores and replaces finality, fork-choice state and side-chain frames of any size', () => {
   const { store, builder } = started()
   const first = builder.next()
   const ref = { number: 1, hash: first.block.header.hash }
@@ -95,7 +95,7 @@ test('marks, machine state and side frames of any size are stored, and a later c
   later.release()
 })
 
-test('a receipt has its own gas, its first log index and the created contract', () => {
+test('a stored receipt includes its gas used, first log index and contract address', () => {
   const { store, builder } = started()
   const log = { address: makeAddress(1), topics: [], data: utf8('x') }
   store.commit((writer) => writer.apply(builder.next({ logs: [[log, log], [], [log]] })))
@@ -115,7 +115,7 @@ test('a receipt has its own gas, its first log index and the created contract', 
   snapshot.release()
 })
 
-test('reading one receipt gives the same as reading all, for logs of any length', () => {
+test('Snapshot.receipt agrees with Snapshot.receipts for logs of any length', () => {
   const { store, builder } = started()
   const log = (bytes: number, topics: number) => ({
     address: makeAddress(bytes),
@@ -149,7 +149,7 @@ test('reading one receipt gives the same as reading all, for logs of any length'
   snapshot.release()
 })
 
-test('two transactions with the same hash prefix are both found, and undo removes only one', () => {
+test('transactions with the same hash prefix are both found, and undo removes only one', () => {
   const { store, builder } = started()
   const [first, second] = [builder.next({ logs: [[]] }), builder.next({ logs: [[]] })]
   const firstHash = first.block.transactions[0]?.hash ?? new Uint8Array()
@@ -181,7 +181,7 @@ test('two transactions with the same hash prefix are both found, and undo remove
   later.release()
 })
 
-test('a store with another identity is refused, and the error names both identities', () => {
+test('initialise rejects a store with another identity and reports both identities', () => {
   const { store, builder, kv } = started()
   open(kv).initialise(builder.identity, builder.genesis)
   assert.deepEqual(store.identity(), builder.identity)
@@ -213,7 +213,7 @@ test('openStore rejects a newer schema, and a development build whose schema num
   }
 })
 
-test('a partly written genesis is written again from the start', () => {
+test('initialise rewrites a partly written genesis from the start', () => {
   const account = (n: number) => ({
     address: makeAddress(n),
     after: { nonce: 0n, balance: BigInt(n), codeHash: new Uint8Array(32).fill(1) },

@@ -1,6 +1,6 @@
 /**
- * The store over any KeyValue. Each commit is one transaction and stores a sequence number, one higher than
- * the last. A snapshot therefore shows which commit it belongs to.
+ * Implements `Store` on top of any `KeyValue`. Each commit is one transaction that also increments a stored
+ * sequence number, so every snapshot identifies the commit that it shows.
  */
 import type { Part } from '#chain/part.ts'
 import type { BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
@@ -62,21 +62,28 @@ export interface StoreOptions extends Layers {
   readonly compress: Compress
   /** Keep a state trie. Only used when the store is created; an existing store keeps its setting. */
   readonly trie?: boolean
-  /** The part that a new store gets, and that an existing one must have. Readers leave it out. */
+  /**
+   * The part of the chain that a new store will hold, and that an existing store must hold. Readers omit it.
+   */
   readonly holds?: Part
   readonly policy?: MergePolicy
 }
 
 const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as const
 
-/** @throws Fault store/schema where `kv` contains a store with the layout of another version */
+/**
+ * Opens the store in `kv`. An empty store must be initialised before it is read.
+ *
+ * @throws Fault store/schema if `kv` holds a store with an unsupported schema
+ * @throws Fault store/part if the store holds a different part of the chain than `holds`
+ */
 export function openStore(
   kv: KeyValue,
   { compress, trie = false, holds, policy = MERGE_POLICY, ...layers }: StoreOptions,
 ): Store {
   const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
   const statusOf = createStatusReader()
-  /** Fixed when the store is created, and never read before that. */
+  /** Cached, because it is fixed when the store is created and never read before that. */
   let holes: boolean | undefined
   const hasHoles = (tx: Pick<ReadTx, 'get'>): boolean => (holes ??= readHasHoles(tx))
   let part: Part | undefined
@@ -136,7 +143,7 @@ export function openStore(
 function checked(identity: StoreIdentity, start: Genesis | LivingStart): Genesis | LivingStart {
   assert(
     !('accounts' in start) || identity.genesisHash === start.header.hash,
-    'the identity has the hash of the written genesis',
+    'the genesis hash in the identity must match the genesis block',
   )
   return start
 }
@@ -144,7 +151,7 @@ function checked(identity: StoreIdentity, start: Genesis | LivingStart): Genesis
 function noStateForTrie(): Fault {
   return new Fault(
     'store/no-state',
-    'the feed begins at a block whose state is not on it, so no state trie can be kept: start without --trie',
+    'cannot maintain a state trie, because the feed does not include the state of its start block: start without --trie',
   )
 }
 
@@ -153,7 +160,7 @@ function refuseForeign(stored: StoreIdentity, wanted: StoreIdentity): void {
     if (stored[field] === wanted[field]) continue
     throw new Fault(
       'store/foreign',
-      `the store belongs to ${field} ${stored[field]}, not to ${wanted[field]}: use another directory, or remove this one to fill it again`,
+      `the store belongs to ${field} ${stored[field]}, not to ${wanted[field]}: use another directory, or remove this one to resync`,
       { field, stored: String(stored[field]), wanted: String(wanted[field]) },
     )
   }
@@ -164,7 +171,7 @@ function refuseOtherPart(identity: StoreIdentity | undefined, wanted: Part | und
   if (stored === undefined || wanted === undefined || stored === wanted) return
   throw new Fault(
     'store/part',
-    `the store was made with --serve ${stored}, but ${wanted} is needed here: use a store with that part, or remove this one to fill it again`,
+    `the store was created with --serve ${stored}, but ${wanted} is required: use a matching store, or remove this one to resync`,
     { stored, wanted },
   )
 }
@@ -172,7 +179,7 @@ function refuseOtherPart(identity: StoreIdentity | undefined, wanted: Part | und
 function noTrie(): Fault {
   return new Fault(
     'store/no-trie',
-    'the store was created without a state trie: start without --trie, or remove its directory to fill it again',
+    'the store was created without a state trie: start without --trie, or remove its directory to resync',
   )
 }
 
@@ -185,7 +192,7 @@ function bindSnapshot(
   const { head } = status.heads
   const chainFrom = status.chainFrom - status.olderBlocks
   const isHere = (number: number): boolean => number >= chainFrom && number <= head.number
-  /** A store that began without a state has only the header of its first block. */
+  /** A partial-state store has only the header of its start block. */
   const headersFrom = hasHoles ? status.chainFrom - 1 : status.chainFrom
   const isNamed = (number: number): boolean =>
     number >= Math.min(headersFrom, chainFrom) && number <= head.number
@@ -211,7 +218,10 @@ function bindSnapshot(
     holds,
     machine: () => readMachine(tx),
     stateAt(number) {
-      assert(number >= status.historyFrom && number <= head.number, 'state is read within the horizon')
+      assert(
+        number >= status.historyFrom && number <= head.number,
+        'state must be read within the state history window',
+      )
       return flatState(tx, placeOf(number, status, waiting()), {
         hasHoles,
         below: hasHoles ? readBelow : undefined,
@@ -219,7 +229,10 @@ function bindSnapshot(
     },
     seeksAt: (number) => countStretches({ number, head: head.number, widening: status.widening }),
     changedBy(number) {
-      assert(number > status.historyFrom && number <= head.number, 'changes are read within the history')
+      assert(
+        number > status.historyFrom && number <= head.number,
+        'changes must be read within the state history window',
+      )
       return changedKeys(tx, number)
     },
     nextSlot: (address, from, number) => nextSlot(tx, { address, from }, placeOf(number, status, waiting())),
@@ -271,13 +284,13 @@ function bindSnapshot(
     },
     identity() {
       const identity = readIdentity(tx)
-      assert(identity !== undefined, 'a store is initialised before it is read')
+      assert(identity !== undefined, 'a store must be initialised before it is read')
       return identity
     },
     catchingUpTo: status.catchingUpTo,
     indexed: status.indexed,
     indexedLogs(search, { from, to }, visit) {
-      assert(from >= chainFrom && to <= status.indexed, 'the range of a log search is indexed')
+      assert(from >= chainFrom && to <= status.indexed, 'the range of a log search must be indexed')
       for (const [number, indexes] of search.candidates(tx, from, to))
         if (!visitSomeLogs(tx, { number, indexes }, (log) => visit(number, log), logRow)) return
     },
@@ -295,14 +308,14 @@ function choreOf(tx: ReadTx, status: Readonly<Status>, policy: MergePolicy): Cho
   if (isToPrune(tx, status)) return 'prune'
   if (runsToJoin(tx, status) !== undefined) return 'joinPostings'
   if (wideningOf(status).moving > 0) return 'widen'
-  // Last, because new blocks merge by themselves where the writer has little idle time.
+  // Merging comes last, because applying new blocks also merges when the writer has little idle time.
   return isToMerge(status, policy) ? 'merge' : undefined
 }
 
-/** Of the block that the store began at. */
+/** Returns the hash of the store's start block. */
 function firstHash(tx: ReadTx, headersFrom: number): BlockHash {
   const hash = readBlockHash(tx, headersFrom)
-  assert(hash !== undefined, 'a store keeps the header of its first block')
+  assert(hash !== undefined, 'the header of the start block must be stored')
   return hashText(hash)
 }
 
@@ -310,7 +323,10 @@ function readLogPlace(tx: ReadTx, number: number): LogPlace {
   const hashes = new BlockHashes(tx, number)
   const hash = hashes.block()
   const timestamp = readTimestamp(tx, number)
-  assert(hash !== undefined && timestamp !== undefined, 'a block of the chain has its header and its hashes')
+  assert(
+    hash !== undefined && timestamp !== undefined,
+    'a canonical block must have its header and hashes stored',
+  )
   return {
     hash: hashText(hash),
     number,

@@ -1,7 +1,7 @@
 /**
- * Stores values of any size in rows of at most 1.9 KB, because LMDB's multi-page values fragment the free
- * list and slow down every commit. Keys are `prefix ‖ part (2)`. All rows but the last are full, so a row
- * that is not full ends the value. The last row may be empty.
+ * Multi-part values: splits a value of any size into rows of at most 1.9 KB, because LMDB's multi-page values
+ * fragment the free list and slow down every commit. Keys are `prefix ‖ part 2`. All rows but the last are
+ * full, so a shorter row ends the value. The last row may be empty.
  */
 import { assert } from '#lib/assert.ts'
 import { concatBytes, shortLived, shortLivedCopy } from '#lib/bytes.ts'
@@ -27,7 +27,7 @@ export function putParts(
   }
 }
 
-/** Like {@link putParts}, for a value that follows from its prefix and may already exist. */
+/** Like {@link putParts}, for a value that is determined by its prefix and may already exist. */
 export function insertParts(
   tx: { insert(table: Table, key: Uint8Array, value: Uint8Array): unknown },
   table: Table,
@@ -52,13 +52,13 @@ export function appendParts(
   }
 }
 
-/** Replaces a value and removes all its old parts. */
+/** Writes a multi-part value under `prefix`, and removes any leftover parts of the previous value. */
 export function replaceParts(tx: WriteTx, table: Table, prefix: Uint8Array, bytes: Uint8Array): void {
   removePartsFrom(tx, table, prefix, countParts(bytes))
   putParts(tx, table, prefix, bytes)
 }
 
-/** The whole value as a copy; undefined where there is none. */
+/** Reads a copy of the multi-part value under `prefix`, or returns undefined if there is none. */
 export function getParts(tx: Reads, table: Table, prefix: Uint8Array): Uint8Array | undefined {
   const rows: Uint8Array[] = []
   const key = partKey(prefix, 0)
@@ -67,7 +67,7 @@ export function getParts(tx: Reads, table: Table, prefix: Uint8Array): Uint8Arra
     key[prefix.length + 1] = part
     const row = tx.get(table, key)
     if (row === undefined) {
-      assert(part === 0, 'all parts of a value are stored')
+      assert(part === 0, 'all parts of a value must be stored')
       return undefined
     }
     if (part === 0 && row.length < PART_BYTES) return row.slice()
@@ -77,7 +77,7 @@ export function getParts(tx: Reads, table: Table, prefix: Uint8Array): Uint8Arra
   return concatBytes(...rows)
 }
 
-/** A short-lived copy of some bytes of a value, which must have them. */
+/** Reads a short-lived copy of the bytes `[from, to)` of a value. The range must lie within the value. */
 export function getRange(
   tx: Reads,
   table: Table,
@@ -90,7 +90,7 @@ export function getRange(
     const piece = tx
       .get(table, partKey(prefix, (at - offset) / PART_BYTES))
       ?.subarray(offset, offset + to - at)
-    assert(piece !== undefined && piece.length > 0, 'a range lies within its value')
+    assert(piece !== undefined && piece.length > 0, 'a range must lie within its value')
     out.set(piece, at - from)
     at += piece.length
   }
@@ -103,7 +103,7 @@ export function removeParts(tx: WriteTx, table: Table, prefix: Uint8Array): void
 
 function countParts(bytes: Uint8Array): number {
   const count = Math.floor(bytes.length / PART_BYTES) + 1
-  assert(count <= PARTS_MAX, 'a value in parts has at most 65,536 of them')
+  assert(count <= PARTS_MAX, 'a value must have at most 65,536 parts')
   return count
 }
 

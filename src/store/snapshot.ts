@@ -1,4 +1,7 @@
-/** A stable snapshot of the store: the state of each block within the horizon, and the canonical chain. */
+/**
+ * The read interface of the store. A `Snapshot` is a consistent view of one commit: the canonical chain, and
+ * the state of each block within the state history window.
+ */
 import type { Part } from '#chain/part.ts'
 import type { Address, BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
 import type { Withdrawal } from '#chain/block/frame.ts'
@@ -28,32 +31,43 @@ export interface Snapshot {
    */
   readonly sequence: number
   readonly heads: Heads
-  /** The next feed position to read, and the feed machine's state before it. */
+  /** The next feed position to read. `machine` returns the fork-choice state before that position. */
   readonly position: number
   machine(): Uint8Array | undefined
   /** The oldest block whose state can be read. */
   readonly historyFrom: number
-  /** The most urgent work that an idle writer has left, besides new blocks for the index. */
+  /** Returns the most urgent task for an idle writer, apart from indexing new blocks. */
   chore(): Chore | undefined
   /** The oldest block with header, body and receipts in the store (the base). */
   readonly chainFrom: number
-  /** The store began without a state, so keys may be missing. */
+  /** True if the store started without a state, so that keys may be missing. */
   readonly hasHoles: boolean
-  /** Reads outside this part find nothing, and must not be made. */
+  /** The part of the chain that the store holds. Reads outside it find nothing and must not be made. */
   readonly holds: Part
-  /** The block that the store began at. The store has every change of the state since then. */
+  /** Returns the store's start block. The store has every state change since that block. */
   first(): BlockRef
-  /** Names the chunks under the store. With them, `copied` is undefined. */
+  /**
+   * Identifies the snapshot that the store is based on. If there is one, `stateSyncMarker` returns undefined.
+   */
   baseMark(): BaseMark | undefined
-  /** How far the holes are filled. Undefined without a copy of the state that is true for this chain. */
+  /**
+   * Returns the progress of state sync, or undefined if there is no synced state that is valid for this
+   * chain.
+   */
   copied(): CopyMark | undefined
-  /** Keys that blocks have changed, from a tagged key on, with their values after block `number`. */
+  /**
+   * Reads one page of the keys that blocks have changed, from a tagged key on, with their values after block
+   * `number`.
+   */
   topRows(number: number, wanted: { readonly from: Uint8Array; readonly rowsMax: number }): TopRows
-  /** All that another store needs to begin at this head. Undefined where the side frames are too large. */
+  /**
+   * Returns what another store needs to start at this head, or undefined if the side-chain frames are too
+   * large.
+   */
   joinPoint(): JoinPoint | undefined
   /**
-   * The store's first block. Headers are available from this block on, or from chainFrom if older blocks were
-   * copied.
+   * The number of the store's start block. Headers are available from this block on, or from `chainFrom` if
+   * older blocks were backfilled.
    */
   readonly headersFrom: number
   /**
@@ -63,43 +77,49 @@ export interface Snapshot {
   readonly catchingUpTo: number | undefined
   /** The state after block `number`, which must be within historyFrom..head. Valid until release. */
   stateAt(number: number): StateView
-  /** About how many seeks in the history one key of that state may cost. */
+  /** Estimates how many history seeks it may take to read one key at block `number`. */
   seeksAt(number: number): number
-  /** What block `number` changed of the state; it must be above historyFrom, where its changes are kept. */
+  /** Lists the state keys that block `number` changed. The block must be above `historyFrom`. */
   changedBy(number: number): ChangedKeys
   /**
-   * The least key from `from` on that the account's storage may have after block `number`. Its value there may be
-   * zero. Keys of a base are not known.
+   * Returns the smallest key at or after `from` that the account's storage may contain after block `number`.
+   * Its value at that block may be zero. Keys that exist only in the base layers are not found.
    */
   nextSlot(address: Address, from: Hash32, number: number): Hash32 | undefined
-  /** Merkle proofs of the same state; undefined where the store keeps no state trie. `pace` is asked while an old row is looked for. */
+  /**
+   * Returns Merkle proofs of the state after block `number`, or undefined if the store has no state trie.
+   * `pace` is called while history is searched.
+   */
   proofsAt(number: number, pace?: Pace): StateProofs | undefined
   /** The rows of the state trie after block `number`, by default the head. */
   trieRows(number?: number, pace?: Pace): TrieReader | undefined
-  /** Of the canonical chain; undefined above the head or below chainFrom. */
+  /** Returns the hash of a canonical block, or undefined above the head or below `chainFrom`. */
   hashAt(number: number): BlockHash | undefined
   header(number: number): Header | undefined
   /** The number of a canonical block. */
   numberOf(hash: BlockHash): number | undefined
   block(number: number): StoredBlock | undefined
   /**
-   * The block with its transactions as bytes. This is much cheaper and enough for most answers. Pass `header`
-   * if it is known.
+   * Reads a block without decoding its transactions, which is much cheaper and enough for most responses.
+   * Pass `header` if it is known.
    */
   rawBlock(number: number, header?: Header): RawBlock | undefined
   /** Visits a block's transactions in order, without copying. The cheapest way to read a few fields. */
   visitTransactions(number: number, visit: TransactionVisit): void
-  /** The nth GROUP_TRANSACTIONS transactions of a block, without reading the others. Empty behind the last ones. */
+  /**
+   * Reads the nth group of `GROUP_TRANSACTIONS` transactions without reading the others. Empty past the last
+   * group.
+   */
   transactionGroup(number: number, group: number): Pick<RawBlock, 'senders' | 'transactions'> | undefined
-  /** What all logs of a block have in common. */
+  /** Reads the block-level fields that all logs of a block share. */
   logPlace(number: number): LogPlace | undefined
   /** The transaction hashes in order. Cheaper than reading the block. */
   transactionHashes(number: number): readonly Hash32[] | undefined
-  /** `pace` is asked at each log. */
+  /** Reads all receipts of a block with their logs. `pace` is called for each log. */
   receipts(number: number, pace?: Pace): readonly StoredReceipt[] | undefined
-  /** Gas of each transaction of a block: a small part of the work of its receipts. */
+  /** Reads the gas used by each transaction of a block, which is much cheaper than reading its receipts. */
   gasUsed(number: number): readonly number[] | undefined
-  /** The receipts of a block as they are stored, to read single ones from. */
+  /** Reads a block's encoded receipts, from which `receipt` decodes single ones. */
   receiptList(number: number): Uint8Array | undefined
   receipt(number: number, index: number, list: Uint8Array): StoredReceipt | undefined
   /** The position of a transaction on the canonical chain. */
@@ -120,14 +140,17 @@ export interface Snapshot {
     range: { readonly from: number; readonly to: number },
     visit: (number: number, log: StoredLog) => boolean,
   ): void
-  /** The compression of side frames. */
+  /** The compression used for side-chain frames. */
   readonly compress: Compress
-  /** An encoded side frame, see StoreWriter.putSide. */
+  /** Reads an encoded side-chain frame (see `StoreWriter.putSide`). */
   side(key: Uint8Array): Uint8Array | undefined
   release(): void
 }
 
-/** Keys of the state; an account is listed for its own record, and not for its slots. */
+/**
+ * The state keys that a block changed. An account is listed only if its own fields changed, not for its
+ * slots.
+ */
 export interface ChangedKeys {
   readonly accounts: readonly Address[]
   readonly slots: readonly { readonly address: Address; readonly key: Hash32 }[]
@@ -144,7 +167,7 @@ export interface StoredBlock {
 }
 
 export interface RawBlock extends Omit<StoredBlock, 'transactions'> {
-  /** Canonical bytes. */
+  /** Each transaction in its canonical encoding. */
   readonly transactions: readonly Uint8Array[]
   readonly hashes: readonly Hash32[]
 }
@@ -157,9 +180,9 @@ export interface StoredReceipt extends Receipt {
   readonly firstLogIndex: number
 }
 
-/** A log in the bytes of its row, with the positions of its parts. Valid until `visit` returns. */
+/** A log as the raw bytes of its row, with the offsets of its fields. Valid until `visit` returns. */
 export interface StoredLog {
-  /** Block-wide. */
+  /** The log's index within the block. */
   readonly logIndex: number
   readonly transactionIndex: number
   readonly bytes: Uint8Array
@@ -174,7 +197,7 @@ export interface StoredLog {
 export interface LogPlace {
   readonly hash: BlockHash
   readonly number: number
-  /** Seconds. */
+  /** Unix time in seconds. */
   readonly timestamp: number
   transactionHash(index: number): Hash32 | undefined
 }

@@ -1,7 +1,7 @@
 /**
- * The versioned store over KeyValue. It contains the latest state, the history within the horizon, the
- * canonical chain, side frames, and the state of the feed machine. One writer applies each block in one
- * transaction; readers use snapshots.
+ * The interface of the store, a replica's versioned database on top of `KeyValue`. It contains the latest
+ * state, recent state history, the canonical chain, side-chain frames and the fork-choice state. A single
+ * writer applies each block in one transaction, and readers use snapshots.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
@@ -12,7 +12,7 @@ import type { Snapshot } from './snapshot.ts'
 import type { ReadKey } from './chunks/lookup.ts'
 
 export interface Store {
-  /** Undefined until `initialise`. */
+  /** Returns the store's identity, or undefined before `initialise`. */
   identity(): StoreIdentity | undefined
   /** Forks that masters have reported since the store's config was written, the newest report last. */
   forks(): readonly StoredFork[]
@@ -23,27 +23,31 @@ export interface Store {
    */
   initialise(identity: StoreIdentity, start: Genesis | LivingStart): void
   /**
-   * True where the store keeps a state trie. It then proves the state root of each applied block and can make
-   * Merkle proofs.
+   * Reports whether the store maintains a state trie. If so, it verifies the state root of each applied block
+   * and can generate Merkle proofs.
    */
   keepsTrie(): boolean
-  /** True where the store began without a state. It then applies only frames with the values before. */
+  /**
+   * Reports whether the store started without a state. If so, every applied frame must include the previous
+   * values.
+   */
   hasHoles(): boolean
   /**
-   * Finishes what `StoreWriter.restartAt` has begun, in several transactions. Does nothing where nothing was begun. An
-   * interrupted attempt is repeated by the next call.
+   * Completes a pending `StoreWriter.restartAt` in several transactions, and does nothing if there is none.
+   * An interrupted attempt is repeated by the next call.
    */
   finishRestart(): void
   /** A snapshot of the last commit. The caller must release it within a second. */
   snapshot(): Snapshot
   /** Runs `change` in one transaction, which an exception rolls back. Returns the new commit sequence. */
   commit(change: (writer: StoreWriter) => void): number
-  /** Merges all waiting blocks, in several transactions. Call it before reading the tables of the state directly. */
+  /** Merges all diff layers, in several transactions. Call it before reading the state tables directly. */
   settle(): void
-  /** The approximate disk space of history. */
+  /** Returns the approximate disk usage of history in bytes. */
   historyBytes(): number
   /**
-   * Applies any number of final blocks above the head, without history.
+   * Starts a bulk run, which applies any number of finalized blocks above the head without history.
+   *
    * @param bytesMax approximate limit of the changes held in memory
    */
   bulk(bytesMax?: number): BulkApply
@@ -56,7 +60,7 @@ export interface Store {
 }
 
 export interface BulkApply {
-  /** The last added block; at first the head. */
+  /** Returns the last added block, or the head if none has been added. */
   last(): BlockRef
   /**
    * Adds the next block and takes ownership of its rows. After an exception, applying the same blocks again
@@ -66,16 +70,18 @@ export interface BulkApply {
   /** True when the memory limit is reached. The caller should then call `finish`. */
   isFull(): boolean
   /**
-   * False where the state after the last block does not have the root in its header. Nothing of that state is
-   * written then, and this object must not be used again. Without a trie the root is not checked. In a store
-   * that an earlier run left incomplete, only `finish` can check it.
+   * Checks the state after the last block against the root in its header. If the result is false, none of
+   * that state is written and this object must not be used again. Without a trie the root is not checked. In
+   * a store that an earlier run left incomplete, only `finish` can check it.
    */
   provesRoot(): boolean
   /**
-   * Writes the remaining rows; head and historyFrom := the last block. `change` runs in the last transaction.
-   * Returns its sequence.
-   * @throws Fault store/state-root where the trie had to be rebuilt and has another root; the store stays
-   * incomplete
+   * Writes the remaining rows, and moves the head and `historyFrom` to the last block. `change` runs in the
+   * last transaction.
+   *
+   * @returns the sequence number of that commit
+   * @throws Fault store/state-root if the trie had to be rebuilt and its root differs; the store stays
+   *   incomplete
    */
   finish(change: (writer: StoreWriter) => void): number
 }
@@ -83,39 +89,49 @@ export interface BulkApply {
 export interface StoreWriter {
   /** The head within this transaction. */
   head(): BlockRef
-  /** Applies a frame whose parent is the head: state, history, trie, chain, logs; head := the block.
-   *  @throws Fault store/state-root where the store keeps a trie and the header has another root */
+  /**
+   * Applies a frame whose parent is the head to the state, history, trie, chain and logs, and makes its block
+   * the head.
+   *
+   * @throws Fault store/state-root if the store has a trie and its root differs from the header's
+   */
   apply(frame: Frame): void
   /**
-   * Undoes the head block from history and returns its original frame; head := its parent.
-   * @throws Fault replica/too-deep below the horizon
+   * Undoes the head block, makes its parent the head, and returns the block's original frame.
+   *
+   * @throws Fault replica/too-deep if the parent is outside the state history window
    */
   undo(): Frame
-  /** Stores and indexes the proven parent of the oldest block, without its changes of the state. */
+  /**
+   * Backfills one block: stores and indexes the proven parent of the oldest block, without its state changes.
+   */
   prepend(older: Pick<Frame, 'block' | 'receipts'>): void
   setForks(forks: readonly StoredFork[]): void
-  /** Puts the snapshot of a final block of this chain under a store with holes (chunks/sweep.ts). */
+  /**
+   * Makes a snapshot the base layer of a partial-state store. Its block must be finalized and canonical
+   * (chunks/sweep.ts).
+   */
   standOn(snapshot: { readonly id: string; readonly block: BlockRef }): void
-  /** Removes rows whose values that snapshot has too, as long as `goesOn` is true. */
+  /**
+   * Deletes local rows whose values the base snapshot also has, for as long as `shouldContinue` returns true.
+   */
   sweep(chunks: (id: string) => ReadKey, goesOn: () => boolean): void
   /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
   setMarks(marks: Omit<Heads, 'head'>): void
-  /** Stores the feed machine's state, of any size, and the next feed position to read. */
+  /** Stores the fork-choice state, which may have any size, and the next feed position to read. */
   setMachine(position: number, state: Uint8Array): void
   /**
-   * Begins the store again at a newer block, without a state. All its blocks and all its state are void. Only the
-   * identity, the marks of `setMarks` and the machine's state stay. The store must not be used before `finishRestart`.
+   * Restarts the store at a newer block, without a state. All its blocks and state become invalid. Only the
+   * identity, the heads from `setFinality` and the fork-choice state are kept. The store must not be used
+   * before `finishRestart`.
    */
   restartAt(start: LivingStart): void
   /**
-   * Marks that the head is moving to this block in several transactions. Until the mark is removed, the store
-   * must not be served.
+   * Records that the head is moving to this block in several transactions. The store must not be served until
+   * this is reset to undefined.
    */
   setCatchingUpTo(number: number | undefined): void
-  /**
-   * Stores a frame beside the canonical chain, or a part of an unfinished frame, under a key of up to 64
-   * bytes.
-   */
+  /** Stores a side-chain frame, or a part of an incomplete frame, under a key of up to 64 bytes. */
   putSide(key: Uint8Array, bytes: Uint8Array): void
   removeSide(key: Uint8Array): void
   side(key: Uint8Array): Uint8Array | undefined
@@ -128,23 +144,23 @@ export interface StoreWriter {
   index(rowsMax: number): boolean
   /** Moves about `postingsMax` postings into a wider run of the index, if one is due. */
   joinPostings(postingsMax: number): void
-  /** Merges a few changes of waiting blocks into the tables of the state, if that is due. */
+  /** Merges a few changes from the diff layers into the state tables, if a merge is due. */
   merge(): void
   /**
-   * Drops only the history of blocks up to `number`; `historyFrom` := number. Each call deletes about
-   * `rowsMax` rows. Returns true when done. Rows of waiting blocks stay for a later call.
+   * Advances `historyFrom` to `number`, and deletes about `rowsMax` history rows of the blocks up to it.
+   * Returns true when done. Rows of blocks that are still diff layers are left for a later call.
    */
   pruneHistory(number: number, rowsMax: number): boolean
   /** True while history can be widened further. */
   isToWiden(): boolean
   /**
-   * Moves about `rowsMax` rows of old history to wider stretches, where readers need fewer steps. Returns
-   * true when there is nothing left to move.
+   * Moves about `rowsMax` rows of old history into wider segments, which readers search with fewer seeks.
+   * Returns true when nothing is left to move.
    */
   widenHistory(rowsMax: number): boolean
 }
 
-/** Runs `read` on a snapshot, and releases the snapshot. */
+/** Runs `read` on a new snapshot and releases the snapshot afterwards, even if `read` throws. */
 export function inSnapshot<T>(store: Pick<Store, 'snapshot'>, read: (snapshot: Snapshot) => T): T {
   const snapshot = store.snapshot()
   try {

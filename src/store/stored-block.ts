@@ -1,6 +1,6 @@
 /**
- * Rebuilds blocks, receipts and frames from the chain's rows. Hashes that can be computed from stored bytes
- * are not stored.
+ * Reassembles blocks, receipts and frames from the stored chain rows. Hashes that can be computed from stored
+ * bytes are not stored.
  */
 
 import type { Block, Frame } from '#chain/block/frame.ts'
@@ -20,7 +20,10 @@ import type { RawBlock, StoredBlock, StoredReceipt } from './snapshot.ts'
 
 type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
 
-/** Undefined for a block that is not stored; a genesis or base has no transactions. */
+/**
+ * Reads and decodes a block, or returns undefined if it is not stored. A genesis or base block has no
+ * transactions.
+ */
 export function readStoredBlock(tx: Reads, number: number, compress: Compress): StoredBlock | undefined {
   const found = readBlock(tx, number, compress)
   if (found === undefined) return undefined
@@ -90,7 +93,7 @@ export function readStoredReceipt(
   return { ...receipt, ...(contractAddress && { contractAddress }), ...(extra && { extra }) }
 }
 
-/** The frame of a stored block. `delta` is called last. */
+/** Rebuilds the frame of a stored block. `delta` is called last, after the block's rows have been read. */
 export function readFrame(
   tx: Reads,
   number: number,
@@ -99,7 +102,10 @@ export function readFrame(
 ): Frame {
   const found = readBlock(tx, number, compress)
   const stored = readStoredReceipts(tx, number, { compress })
-  assert(found !== undefined && stored !== undefined, 'a block above the base is stored whole')
+  assert(
+    found !== undefined && stored !== undefined,
+    'a block above the base must have its body and receipts stored',
+  )
   const receipts = stored.map(
     ({ type, outcome, cumulativeGasUsed, logs, extra }): Receipt => ({
       type,

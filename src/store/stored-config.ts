@@ -1,7 +1,7 @@
 /**
- * A replica's rules. They begin with a genesis file, with this release's config of a public chain, or with the config in
- * the feed's first record. Forks that masters have told since are added. They are read when they are first asked for,
- * because an answer thread begins before its store is there.
+ * Provides a replica's chain config. It starts from the genesis file, this release's preset for a public
+ * chain, or the config in the feed's first record, and adds the forks that masters have reported since. The
+ * config is loaded lazily, because an RPC thread starts before its store exists.
  */
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 import { parseConfigText } from '#chain/fork/genesis-file.ts'
@@ -14,8 +14,12 @@ import type { Board } from './progress/shared-status.ts'
 import type { Store } from './store.ts'
 
 /**
- * Its members throw Fault store/no-rules where the store began with a genesis file, and none is given.
- * @param given the config of the genesis file
+ * Creates a `ChainConfig` that follows the store, and reloads whenever the stored forks change.
+ *
+ * Its members throw Fault store/no-rules if the store was created from a genesis file and `given` is
+ * undefined.
+ *
+ * @param given the config from the genesis file
  */
 export function storedConfig(
   given: ChainConfig | undefined,
@@ -52,7 +56,10 @@ export function storedConfig(
 
 function firstConfig(identity: StoreIdentity | undefined): ChainConfig {
   if (identity?.chainConfig === undefined)
-    throw new Fault('store/no-rules', 'the store was made with a genesis file: give the same one (--genesis)')
+    throw new Fault(
+      'store/no-rules',
+      'the store was created from a genesis file: pass the same file with --genesis',
+    )
   const preset = presetOf(identity.genesisHash)
   return preset ? parseChainConfig(preset) : parseConfigText(identity.chainConfig)
 }

@@ -1,7 +1,8 @@
 /**
- * Changes the store within one transaction. Applying a block writes its changes as they are, and the tables of the
- * state get them later (store/diff-layers/README.md). Undoing also rebuilds the block's frame from its rows. After undo the
- * store answers as before apply, except that code is never removed.
+ * Implements `StoreWriter`, which modifies the store within one transaction. Applying a block writes its
+ * changes as a diff layer, which is merged into the state tables later (store/diff-layers/README.md). Undoing
+ * a block also rebuilds its frame from the stored rows. After an undo, reads return the same results as
+ * before the apply, except that code is never removed.
  */
 import type { Part } from '#chain/part.ts'
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
@@ -33,7 +34,10 @@ import { applyToTrie, keyLayers, undoInTrie } from './trie/block-trie.ts'
 import { standOn, sweep } from './chunks/sweep.ts'
 
 export const SIDE_KEY_BYTES_MAX = 64
-/** Only undo reads these, and it never reaches a block from before the feed. */
+/**
+ * Placeholder provenance for backfilled blocks. Only undo reads it, and undo never reaches a block from
+ * before the feed.
+ */
 const WITHOUT_DELTA = {
   senders: 'recovered',
   source: 'file',
@@ -54,8 +58,8 @@ export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWri
       const frame = heldOf(whole, how.holds)
       const { header } = frame.block
       const { head } = status.heads
-      assert(header.parentHash === head.hash, 'a block extends the head it is applied to')
-      assert(header.number === head.number + 1, 'a block has the number after its parent')
+      assert(header.parentHash === head.hash, 'an applied block must extend the head')
+      assert(header.number === head.number + 1, 'the number of an applied block must follow that of the head')
       applyDelta(tx, status, { ...frame, head: refOf(header) }, how)
       if (readKeepsTrie(tx))
         proveRoot(tx, frame, flatState(tx, placeOf(header.number, status, cache.at(tx, status))))
@@ -72,13 +76,16 @@ export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWri
       undoInTrie(tx, head.number)
       removeBlock(tx, frame.block.header, frame.receipts)
       const parent = readHeader(tx, head.number - 1)
-      assert(parent?.hash === frame.block.header.parentHash, 'the parent of the head is stored')
+      assert(parent?.hash === frame.block.header.parentHash, 'the parent of the head must be stored')
       status.heads = { ...status.heads, head: refOf(parent) }
       return frame
     },
     prepend(older) {
       const { number } = older.block.header
-      assert(number === status.chainFrom - status.olderBlocks - 1, 'older blocks are stored without a gap')
+      assert(
+        number === status.chainFrom - status.olderBlocks - 1,
+        'backfilled blocks must be stored without gaps',
+      )
       putBlock(sinkInto(tx), { ...older, ...WITHOUT_DELTA }, compress)
       indexBlock(tx, number)
       status.olderBlocks += 1
@@ -94,7 +101,7 @@ export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWri
       putMachine(tx, state)
     },
     restartAt(start) {
-      assert(hasHoles, 'only a store without a first state begins again')
+      assert(hasHoles, 'only a partial-state store can be restarted at a newer block')
       restartAt(tx, status, start)
     },
     setCatchingUpTo(number) {
@@ -111,7 +118,7 @@ export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWri
       return status.indexed === status.heads.head.number
     },
     pruneHistory(number, rowsMax) {
-      assert(number <= status.heads.head.number, 'the state at the head is always kept')
+      assert(number <= status.heads.head.number, 'the state at the head must not be pruned')
       status.historyFrom = Math.max(status.historyFrom, number)
       return prune(tx, status, rowsMax)
     },
@@ -133,25 +140,29 @@ export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWri
   }
 }
 
-/** `length 1 ‖ key`, so no key is a prefix of the parts of another. */
+/** Encodes a side-chain key as `length 1 ‖ key`, so that no key is a prefix of another key's parts. */
 export function sidePrefix(key: Uint8Array): Uint8Array {
-  assert(key.length > 0 && key.length <= SIDE_KEY_BYTES_MAX, 'a side key has 1 to 64 bytes')
+  assert(key.length > 0 && key.length <= SIDE_KEY_BYTES_MAX, 'a side-chain key must have 1 to 64 bytes')
   return concatBytes(Uint8Array.of(key.length), key)
 }
 
-/** @throws Fault store/state-root */
+/**
+ * Applies a block's delta to the trie and checks the new root against its header.
+ *
+ * @throws Fault store/state-root
+ */
 function proveRoot(tx: WriteTx, { block: { header }, delta }: Frame, after: StateView): void {
   const root = applyToTrie(tx, header.number, delta, after)
   if (equalBytes(root, header.stateRoot)) return
   const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
   throw new Fault(
     'store/state-root',
-    `the state after block ${describeBlock(refOf(header))} has root ${computed}, but its header has ${expected}: the delta of the block is wrong`,
+    `state root mismatch after block ${describeBlock(refOf(header))} (computed ${computed}, header has ${expected}): the block's delta is wrong`,
     { number: header.number, hash: header.hash, expected, computed },
   )
 }
 
-/** The current or next move of history rows. */
+/** Returns the widening of history that is in progress, or the next one that is due. */
 export function wideningOf(status: Status): Widening {
   const { widening, heads, historyFrom } = status
   return nextWidening(widening, { finalized: heads.finalized.number, historyFrom, merged: mergedTo(status) })
@@ -160,7 +171,7 @@ export function wideningOf(status: Status): Widening {
 function tooDeep(head: BlockRef, historyFrom: number): Fault {
   return new Fault(
     'replica/too-deep',
-    `block ${describeBlock(head)} cannot be undone: history is kept only above block ${historyFrom}. Remove the store to fill it again, or set a larger horizon`,
+    `cannot undo block ${describeBlock(head)}: state history is kept only above block ${historyFrom}. Remove the store to resync, or keep more state history`,
     { number: head.number, hash: head.hash, historyFrom },
   )
 }

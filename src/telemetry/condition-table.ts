@@ -1,167 +1,172 @@
 /**
- * Conditions in which a member of the cluster does less than the others expect of it. This table is the only
- * source of their texts. `/ready`, the gauge `drover_<role>_condition`, the log and `drover status` all read
- * it, so that an operator sees the same name everywhere.
+ * The table of health conditions: named states in which a member of the cluster is degraded.
+ *
+ * This table is the only source of their texts. `/ready`, the gauge `drover_<role>_condition`, the log and
+ * `drover status` all read it, so an operator sees the same name everywhere.
  */
 export interface Condition {
-  /** The log's line when it begins, and the answer of `/ready`. */
+  /** The log message when the condition starts, and the text that `/ready` returns. */
   readonly says: string
-  /** The log's line when it is over. */
+  /** The log message when the condition clears. */
   readonly over: string
   readonly remedy: string
-  /** `away`: `/ready` is 503, so that load balancers ask other members. */
-  readonly ready: 'ready' | 'away'
-  /** Of the log's first line. */
+  /** `unready` makes `/ready` return 503, so that load balancers route to other members. */
+  readonly ready: 'ready' | 'unready'
+  /** The log level of `message`. */
   readonly level: 'error' | 'warn' | 'info'
 }
 
 export const CONDITIONS = {
   'replica/catching-up': {
-    says: 'the end of the feed has not been reached yet',
-    over: 'at the end of the feed; serving',
-    remedy: 'wait: the log says how far it is',
-    ready: 'away',
+    says: 'catching up with the feed',
+    over: 'caught up with the feed; serving',
+    remedy: 'wait; the log reports the progress',
+    ready: 'unready',
     level: 'info',
   },
   'replica/behind': {
-    says: 'applying is behind the feed',
-    over: 'applying is level with the feed again',
-    remedy: 'it catches up by itself; if it does not, look at the load of the machine and its disk',
-    ready: 'away',
+    says: 'sync is behind the feed',
+    over: 'sync has caught up with the feed',
+    remedy: 'it catches up automatically; if it does not, check the load of the machine and its disk',
+    ready: 'unready',
     level: 'warn',
   },
   'replica/bad-frame': {
-    says: 'applying has stopped below a bad frame',
-    over: 'applying goes on',
+    says: 'sync has stopped at a bad frame',
+    over: 'sync has resumed',
     remedy:
-      'read the reason in the log; fence the master of the frame, or with a corrected release remove the folder of the store',
-    ready: 'away',
+      "see the log for the reason; fence the master that published the frame, or install a fixed release and remove the store's directory",
+    ready: 'unready',
     level: 'error',
   },
   'store/disk-low': {
-    says: 'the disk is full: no block is written until there is room',
-    over: 'the disk has room again: blocks are written',
-    remedy: 'make room: it goes on by itself',
-    ready: 'away',
+    says: 'the disk is full: block writes are paused',
+    over: 'disk space is available again: block writes have resumed',
+    remedy: 'free disk space; writing resumes automatically',
+    ready: 'unready',
     level: 'error',
   },
   'copy/stalled': {
-    says: 'the copy of the state does not go on: the execution client answers for what is missing',
-    over: 'the copy of the state goes on',
-    remedy: 'the log of the replica has the reason; it tries again by itself',
+    says: 'state sync is stalled: the execution client serves the missing state',
+    over: 'state sync has resumed',
+    remedy: "see the replica's log for the reason; it retries automatically",
     ready: 'ready',
     level: 'warn',
   },
   'feed/away': {
-    says: 'the feed cannot be reached or refuses: it is tried again until it answers',
-    over: 'the feed answers again',
-    remedy: 'the log has the reason; look at the feed host or the brokers, and at the network between',
+    says: 'the feed is unreachable or rejects the connection: retrying',
+    over: 'the feed is reachable again',
+    remedy: 'see the log for the reason; check the feed host or the brokers, and the network',
     ready: 'ready',
     level: 'warn',
   },
   'feed/silent': {
-    says: 'the feed is silent: no record of any master comes',
-    over: 'the feed is heard again',
-    remedy: 'look at the masters, and at the feed host or the brokers',
+    says: 'the feed is silent: no records from any master',
+    over: 'the feed is delivering records again',
+    remedy: 'check the masters, and the feed host or the brokers',
     ready: 'ready',
     level: 'warn',
   },
   'feed/stale': {
-    says: 'the feed has been silent for longer than --stale-after: this replica leaves until it hears it again',
-    over: 'the feed has been heard for a while: this replica comes back',
-    remedy: 'look at the masters, and at the feed host or the brokers',
-    ready: 'away',
+    says: 'the feed has been silent for longer than --stale-after: this replica is out of service until records arrive again',
+    over: 'the feed is delivering records steadily again: this replica is back in service',
+    remedy: 'check the masters, and the feed host or the brokers',
+    ready: 'unready',
     level: 'error',
   },
   'feed/short': {
-    says: 'the feed covers this store for a short time only: stopped for longer it is lost',
-    over: 'the feed covers this store for long enough again',
-    remedy: 'do not stop this replica for long, and let the feed keep more',
+    says: 'feed retention is low: this replica could not catch up after more than a short downtime',
+    over: 'feed retention is sufficient again',
+    remedy: 'avoid stopping this replica for long, and increase the retention of the feed',
     ready: 'ready',
     level: 'warn',
   },
   'feed/disputed': {
-    says: 'two masters differ about a block: the head stands still until one is fenced',
+    says: 'two masters disagree about a block: the head is stalled until one is fenced',
     over: 'no block is disputed any more',
-    remedy: 'drover status names both masters and a key: ask a client that you trust, then run drover fence',
+    remedy:
+      'drover status names both masters and a key: check that key on a node that you trust, then run drover fence',
     ready: 'ready',
     level: 'error',
   },
   'feed/unagreed': {
-    says: 'too few masters confirm new blocks: the head waits for as many clients as --master-quorum requires',
+    says: 'too few masters confirm new blocks: the head waits for as many execution clients as --master-quorum requires',
     over: 'new blocks no longer wait for other masters',
-    remedy: 'look at the other masters and their clients; masters with the same --client-id count once',
+    remedy:
+      'check the other masters and their execution clients; masters with the same --client-id count once',
     ready: 'ready',
     level: 'error',
   },
   'memory/short': {
-    says: 'memory is short: new requests are refused until there is more',
-    over: 'memory is enough again',
+    says: 'memory is low: rejecting new requests',
+    over: 'memory has recovered',
     remedy: 'give the process more memory, or add replicas',
     ready: 'ready',
     level: 'error',
   },
   'gateway/head-held': {
-    says: 'the served head stands still though a later one is there',
-    over: 'the served head moves again',
-    remedy: 'compare the releases and options of the replicas: the log of the gateway has the reason',
+    says: 'the served head is stalled although a newer head exists',
+    over: 'the served head is advancing again',
+    remedy: 'compare the releases and options of the replicas; see the gateway log for the reason',
     ready: 'ready',
     level: 'error',
   },
   'gateway/feed-missing': {
     says: 'the linked replicas do not have the head that the gateways serve',
     over: 'the served head is no longer missing among the linked replicas',
-    remedy: 'give all gateways the same replicas. If that feed is gone for good, run drover switch --force',
-    ready: 'away',
+    remedy:
+      'configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force',
+    ready: 'unready',
     level: 'error',
   },
   'gateway/no-grant': {
-    says: 'the gateway gets no read grant, so it cannot share the head of the others',
-    over: 'the gateway gets read grants again',
+    says: 'the gateway cannot obtain a read lease, so it cannot serve the head of its group',
+    over: 'the gateway obtains read leases again',
     remedy:
-      'check the quorum of the control store, and that each gateway reaches the --group-listen of the others',
-    ready: 'away',
+      'check the quorum of the control store, and that each gateway can reach the --group-listen address of the others',
+    ready: 'unready',
     level: 'error',
   },
   'maintenance/long': {
-    says: 'maintenance of an execution client goes on for longer than was said',
-    over: 'no maintenance takes too long any more',
-    remedy: 'drover maintain --status shows whose it is',
+    says: 'maintenance of an execution client is taking longer than announced',
+    over: 'no maintenance is overdue any more',
+    remedy: 'drover maintain --status shows which execution client is affected',
     ready: 'ready',
     level: 'warn',
   },
   'chain/stalled': {
-    says: 'the chain stands still: masters are heard, and none has a new block',
+    says: 'the chain is stalled: masters send heartbeats, but none has a new block',
     over: 'the chain no longer counts as stalled',
-    remedy: 'look at the execution clients and their consensus clients',
+    remedy: 'check the execution clients and their consensus clients',
     ready: 'ready',
     level: 'warn',
   },
   'master/client-away': {
-    says: 'the execution client does not answer',
-    over: 'the execution client answers again',
-    remedy: 'look at the execution client, and at --client',
-    ready: 'away',
+    says: 'the execution client is unreachable',
+    over: 'the execution client is reachable again',
+    remedy: 'check the execution client and the --client address',
+    ready: 'unready',
     level: 'warn',
   },
   'master/client-behind': {
     says: "the execution client is behind the cluster's head",
     over: 'the execution client no longer counts as behind',
-    remedy: 'look at its consensus client and its peers; --engine and --peer-clients help it',
-    ready: 'away',
+    remedy: 'check its consensus client and its peers; --engine and --peer-clients help it catch up',
+    ready: 'unready',
     level: 'warn',
   },
   'master/block-refused': {
-    says: 'a block of the execution client is refused: this master publishes nothing above it',
-    over: 'the blocks of the execution client are taken again',
-    remedy: 'the log names the block and the reason; compare the rules of the chain with those of the client',
+    says: 'a block from the execution client was rejected: this master publishes no later blocks',
+    over: 'blocks from the execution client are accepted again',
+    remedy:
+      "the log names the block and the reason; compare the chain's rules with those of the execution client",
     ready: 'ready',
     level: 'warn',
   },
   'fork/ahead': {
     says: 'the chain has scheduled a fork that this release does not know',
     over: 'no unknown fork is ahead any more',
-    remedy: 'upgrade drover before the fork, replicas first; drover status has its name and date',
+    remedy: 'upgrade drover before the fork, replicas first; drover status shows its name and date',
     ready: 'ready',
     level: 'warn',
   },
@@ -173,16 +178,16 @@ export const CONDITIONS = {
     level: 'error',
   },
   'fork/passed': {
-    says: 'the head is past a fork that this release does not know: execution clients answer calls, fees, transactions and receipts',
+    says: 'the head is past a fork that this release does not know: execution clients serve calls, fees, transactions and receipts',
     over: 'the rules of the head are known again',
     remedy: 'upgrade this replica; its store is kept',
     ready: 'ready',
     level: 'error',
   },
   'client/state-changed': {
-    says: 'a client for development has changed its state without a block: it answers the reads that differ',
-    over: 'the state of the client for development is that of its blocks again, as far as it was read',
-    remedy: 'nothing: replicas learn the new state with the next block that changes it',
+    says: 'a dev node has changed its state without a block: it serves the reads that differ',
+    over: "the dev node's state matches its blocks again, as far as it was read",
+    remedy: 'no action needed: replicas receive the new state with the next block that changes it',
     ready: 'ready',
     level: 'info',
   },
@@ -192,47 +197,56 @@ export type ConditionCode = keyof typeof CONDITIONS
 
 const CODES = Object.keys(CONDITIONS) as readonly ConditionCode[]
 
-/** Users see the first of these that holds: in `/ready`, and in the header X-Drover-Condition of each answer. */
+/**
+ * Conditions that callers see. The first active one appears in `/ready` and in the X-Drover-Condition header
+ * of each response.
+ */
 export const SHOWN_CONDITIONS: readonly ConditionCode[] = ['fork/stopped', 'fork/passed']
 
-/** Undefined for a code of another release. */
+/** Looks up a condition. Returns undefined for an unknown code, which another release may send. */
 export function conditionOf(code: string): Condition | undefined {
   return Object.hasOwn(CONDITIONS, code) ? CONDITIONS[code as ConditionCode] : undefined
 }
 
-/** For a person, with the remedy. */
+/** Formats a condition for an operator: its message, code and remedy. An unknown code is returned as is. */
 export function conditionText(code: string): string {
   const found = conditionOf(code)
   return found === undefined ? code : `${found.says} (${code}): ${found.remedy}`
 }
 
-/** One bit for each, for numbers that threads share. */
+/** Encodes conditions as a bit set in table order, for memory that threads share. */
 export function conditionBits(codes: readonly ConditionCode[]): number {
   return codes.reduce((bits, code) => bits | (1 << CODES.indexOf(code)), 0)
 }
 
+/** Decodes a bit set from {@link conditionBits}. */
 export function conditionsIn(bits: number): readonly ConditionCode[] {
   return CODES.filter((_, at) => (bits & (1 << at)) !== 0)
 }
 
 /**
- * The text of a 503 response from `/ready`. The `away` conditions come first, then the others, which may be
- * their cause. For example, a replica with a wrong secret never catches up, because it cannot reach the feed.
+ * Returns the body of a 503 response from `/ready`, or undefined if no condition makes the member unready.
+ *
+ * The `unready` conditions come first, then the others, which may be their cause. For example, a replica with
+ * a wrong secret never catches up because it cannot reach the feed.
  */
 export function whyAway(codes: readonly string[]): string | undefined {
-  const isAway = (code: string): boolean => conditionOf(code)?.ready === 'away'
+  const isAway = (code: string): boolean => conditionOf(code)?.ready === 'unready'
   if (!codes.some(isAway)) return undefined
   const all = new Set([...codes.filter(isAway), ...codes])
   return [...all].map(conditionText).join('\n')
 }
 
-/** The condition that a gateway shows: the first that any of its replicas shows. */
+/**
+ * Creates a tracker for the condition that a gateway reports to callers: the first of `PUBLIC_CONDITIONS`
+ * that is active on any of its replicas.
+ */
 export function createShownCondition() {
   const members = new Map<string, ConditionCode>()
   let shown: ConditionCode | undefined
   return {
     now: () => shown,
-    heard(member: string, codes: readonly string[] = []): void {
+    update(member: string, codes: readonly string[] = []): void {
       const own = SHOWN_CONDITIONS.find((code) => codes.includes(code))
       if (own === members.get(member)) return
       if (own === undefined) members.delete(member)

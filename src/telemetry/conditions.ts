@@ -1,25 +1,33 @@
 /**
- * The current conditions of a process (telemetry/condition-table.ts). Each is logged when it begins and when it ends,
- * and its gauge is 1 in between.
+ * Tracks the active health conditions of a process (see `condition-table.ts`). Each is logged when it starts
+ * and when it clears, and its gauge is 1 in between.
  */
 import { type ConditionCode, CONDITIONS } from './condition-table.ts'
 import type { Fields, Logger } from '#io/logger.ts'
 
 export interface Conditions<C extends ConditionCode = ConditionCode> {
-  /** Does nothing if the condition is unchanged. @param facts fields for the log line, such as the reason */
+  /**
+   * Activates or clears a condition. Does nothing if it is unchanged.
+   *
+   * @param fields additional log fields, such as the reason
+   */
   set(code: C, isSo: boolean, facts?: Fields): void
   has(code: C): boolean
-  /** In the table's order of `codes`. */
+  /** Returns the active conditions, in the order of `codes`. */
   all(): readonly C[]
 }
 
-/** @param codes all that this process can be in: their gauges are 0 from the start */
+/**
+ * Creates a tracker with no active condition.
+ *
+ * @param codes all conditions that this process can have; their gauges start at 0
+ */
 export function createConditions<C extends ConditionCode>(
   codes: readonly C[],
   parts: {
     readonly log: Logger
     readonly gauge: { set(value: number, labels: { readonly code: C }): void }
-    /** After each change. */
+    /** Called with the active conditions after each change. */
     readonly changed?: (codes: readonly C[]) => void
   },
 ): Conditions<C> {

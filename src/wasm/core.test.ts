@@ -5,7 +5,7 @@ import { fromHex, toHex, utf8 } from '#lib/bytes.ts'
 import { keccak256, sha256 } from './keccak.ts'
 import { recoverAddress } from './recover.ts'
 
-test('keccak-256 and SHA-256 give the known hashes', () => {
+test('keccak256 and sha256 match known test vectors', () => {
   assert.equal(
     toHex(keccak256(new Uint8Array(0))),
     '0xc5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad8045d85a470',
@@ -20,14 +20,14 @@ test('keccak-256 and SHA-256 give the known hashes', () => {
   )
 })
 
-test('hashing survives growth of the memory of the core', () => {
+test('hashing still works after the WebAssembly memory grows', () => {
   const big = new Uint8Array(20_000_000).fill(7)
   const small = toHex(sha256(utf8('abc')))
   sha256(big)
   assert.equal(toHex(sha256(utf8('abc'))), small)
 })
 
-test('the signer of the Yellow Paper’s ecrecover vector is found, and none for a signature out of range', () => {
+test('recoverAddress matches the ecrecover vector and rejects out-of-range signatures', () => {
   const hash = fromHex('0x456e9aea5e197a1f1af7a3e85a3212fa4049a3ba34c2289b4c860fc0b0c64ef3')
   const r = 0x9242685bf161793cc25603c231bc2f568eb630ea16aa137d2664ac8038825608n
   const s = 0x4f8ae3bd7535248d0bd448298cc2e2071e56992d0774dc340c368ae950852adan

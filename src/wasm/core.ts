@@ -1,7 +1,8 @@
 /**
- * Loads the WebAssembly core. The composition root installs one module per thread. Each thread has a *hash*
- * instance, which no host import ever enters, and *EVM* instances, which are replaced after a trap. The
- * module is deterministic: it gives the same results on every platform and in the simulation.
+ * Instantiates the WebAssembly module that contains revm and the cryptographic primitives. Each thread
+ * installs the module once at startup. It then has one *hash* instance, which never calls a host import, and
+ * *EVM* instances, which are replaced after a trap. The module is deterministic: it returns the same results
+ * on every platform and in the simulation.
  */
 import { assert } from '#lib/assert.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
@@ -57,13 +58,13 @@ export interface CoreImports {
   record(events: number, length: number): number
 }
 
-/** Slots of the view cache; a power of two. */
+/** Number of entries in the view cache. Must be a power of two. */
 const VIEWS = 64
 
 /** An instance and its memory as bytes. The byte array is replaced whenever the memory has grown. */
 export class CoreInstance {
   readonly exports: CoreExports
-  /** The core's panic message. */
+  /** The message of the module's last Rust panic. */
   panicText = ''
   #bytes = new Uint8Array(0)
   readonly #views: Uint8Array[] = []
@@ -78,7 +79,7 @@ export class CoreInstance {
     this.exports = new WebAssembly.Instance(module, { host }).exports as unknown as CoreExports
   }
 
-  /** Valid until the instance allocates. */
+  /** Returns the instance's memory, valid until the instance next allocates. */
   memory(): Uint8Array {
     // Growth of the memory detaches the old array and makes it empty. Checking its length is cheaper than
     // reading `buffer`.
@@ -87,8 +88,8 @@ export class CoreInstance {
   }
 
   /**
-   * A view of the memory, valid until the instance allocates. Runs use the same few places repeatedly, so
-   * views are cached.
+   * Returns a view of the memory, valid until the instance next allocates. Views are cached, because runs use
+   * the same few addresses repeatedly.
    */
   view(at: number, length: number): Uint8Array {
     const slot = ((at >>> 2) ^ (at >>> 9)) & (VIEWS - 1)
@@ -102,7 +103,7 @@ export class CoreInstance {
   /** Copies bytes into the input buffer. */
   input(bytes: Uint8Array): void {
     const at = this.exports.in_buf(bytes.length)
-    assert(at !== 0, 'an input is within the limit of the core (INPUT_BYTES_MAX)')
+    assert(at !== 0, 'input must not exceed INPUT_BYTES_MAX of the WebAssembly module')
     this.memory().set(bytes, at)
   }
 
@@ -111,7 +112,7 @@ export class CoreInstance {
     return this.outputView().slice()
   }
 
-  /** The output buffer itself, until the next run. */
+  /** Returns a view of the output buffer, valid until the next run. */
   outputView(): Uint8Array {
     return this.view(this.exports.out_ptr(), this.exports.out_len())
   }
@@ -127,22 +128,29 @@ const unreachableImports: CoreImports = {
   record: () => 1,
 }
 
-// The one allowed singleton of this thread (architecture §11): pure code hashes everywhere, and a hasher as a
-// parameter of every function would add nothing.
+// The only singleton allowed in a thread. Pure code hashes everywhere, and passing a hasher to every function
+// would add nothing.
 let installed:
   | { readonly module: WebAssembly.Module; readonly hash: CoreInstance; readonly keccak: KeccakInstance }
   | undefined
 
-/** Gives this thread its core. Called once by the composition root of each thread, and by tests. */
+/**
+ * Installs the compiled module for this thread. Call it at thread startup, or in a test, before any hashing
+ * or execution. Later calls have no effect.
+ */
 export function installCore(module: WebAssembly.Module): void {
   installed ??= { module, hash: new CoreInstance(module, unreachableImports), keccak: new KeccakInstance() }
 }
 
-/** Faster code for some of the core's work (`crates/native/src/lib.rs`). It changes no result. */
+/**
+ * The native addon's faster versions of some of the module's functions (`crates/native/src/lib.rs`). Results
+ * are identical.
+ */
 export interface NativeCode {
   /**
-   * Runs the precompile at `address` under the fork `spec`, and writes gas used (4, little-endian) ‖ output.
-   * Returns the bytes written, or 0 for any failure and for work that it leaves to the core. Never throws.
+   * Runs the precompile at `address` under the fork `spec`, and writes gas used (4 bytes, little-endian) ‖
+   * output. Returns the number of bytes written, or 0 on any failure and for inputs that it leaves to the
+   * WebAssembly module. Never throws.
    */
   precompile(spec: number, address: number, gas: number, input: Uint8Array, out: Uint8Array): number
   /** Writes 32 bytes. */
@@ -151,7 +159,7 @@ export interface NativeCode {
 
 let native: NativeCode | undefined
 
-/** Gives this thread native code, or takes it away. */
+/** Enables the native addon for this thread, or disables it if `code` is undefined. */
 export function installNativeCode(code: NativeCode | undefined): void {
   native = code
 }
@@ -162,18 +170,18 @@ export function nativeCode(): NativeCode | undefined {
 
 /** The instance for hashing and recovery. Host imports never run inside it, so they may use it. */
 export function hashInstance(): CoreInstance {
-  assert(installed !== undefined, 'installCore has run in this thread')
+  assert(installed !== undefined, 'installWasm must be called in this thread first')
   return installed.hash
 }
 
-/** Hashes only, and faster than the core. */
+/** Returns the dedicated keccak instance, which hashes faster than the main module. */
 export function keccakInstance(): KeccakInstance {
-  assert(installed !== undefined, 'installCore has run in this thread')
+  assert(installed !== undefined, 'installWasm must be called in this thread first')
   return installed.keccak
 }
 
 /** A fresh EVM instance (about 0.3 ms). */
 export function newInstance(imports: CoreImports): CoreInstance {
-  assert(installed !== undefined, 'installCore has run in this thread')
+  assert(installed !== undefined, 'installWasm must be called in this thread first')
   return new CoreInstance(installed.module, imports)
 }

@@ -1,4 +1,4 @@
-/** EVM values in the flat layouts of `crates/src/codec.rs` and `run.rs`. */
+/** Encodes EVM inputs and decodes EVM outputs in the binary layouts of `crates/src/codec.rs` and `run.rs`. */
 import { Fault } from '#lib/fault.ts'
 import {
   type BlockChanges,
@@ -155,7 +155,7 @@ export function encodeSystemCalls(w: FlatWriter, calls: readonly SystemCall[]): 
   return w.written()
 }
 
-/** An address, then a code or a slot. */
+/** Encodes an address followed by code or a slot key. */
 export function encodeAddressed(w: FlatWriter, address: Uint8Array, data: Uint8Array): Uint8Array {
   w.restart()
   w.bytes(address, 20)
@@ -174,8 +174,10 @@ export function encodeCredits(w: FlatWriter, credits: readonly Credit[]): Uint8A
 }
 
 /**
+ * Decodes the outcome of a run.
+ *
  * @param missing state keys that the run read and the host did not have
- * @throws Fault core/failed
+ * @throws Fault wasm/failed
  */
 export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[]): EvmOutcome {
   const r = new FlatReader(bytes)
@@ -203,7 +205,7 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
     case 'invalid':
       return { kind, reason }
     default:
-      throw new Fault('core/failed', `the EVM core ended a run without an outcome: ${kind} ${reason}`)
+      throw new Fault('core/failed', `EVM run ended without an outcome: ${kind} ${reason}`)
   }
 }
 

@@ -1,4 +1,4 @@
-/** Inputs and outputs of the EVM in its own terms: no header, no JSON-RPC, no store. */
+/** The input and output types of the EVM. They are independent of headers, JSON-RPC and the store. */
 import type { Hex } from '#lib/bytes.ts'
 
 /**
@@ -26,8 +26,8 @@ export interface EvmEnvironment {
    */
   readonly checks: 'transaction' | 'call'
   /**
-   * Gas that a `call` may spend on execution, whatever its limit is; the rest is for state (EIP-8037). Without it
-   * all of the limit is for execution.
+   * The most gas that a `call` may spend on execution; the rest of its limit is for state (EIP-8037). If
+   * absent, the entire limit is available for execution.
    */
   readonly executionGasMax?: bigint
   readonly spec: Spec
@@ -58,21 +58,21 @@ export interface EvmEnvironment {
    * Precompiles that are not at their fork's address. The set of warm addresses does not change, as in geth.
    */
   readonly precompiles?: readonly PrecompileChange[]
-  /** Absent: Ethereum's. */
+  /** Chain-specific rules. Absent on Ethereum. */
   readonly chain?: CoreRules | undefined
 }
 
 /** `RuleSet` of crates/src/rules. Ethereum's number is 0. */
 export const RULE_SET = { opStack: 1, bor: 2 } as const
 
-/** How a chain differs from Ethereum inside a transaction. */
+/** How a chain's EVM differs from Ethereum's within a transaction. */
 export interface CoreRules {
   readonly ruleSet: (typeof RULE_SET)[keyof typeof RULE_SET]
   /** 20 bytes. Undefined: the base fee is burnt. */
   readonly baseFeeRecipient: Uint8Array | undefined
-  /** In place of EIP-170's limit. */
+  /** Replaces the code size limit of EIP-170. */
   readonly codeBytesMax?: number
-  /** In place of EIP-7825's limit. */
+  /** Replaces the gas cap of EIP-7825. */
   readonly transactionGasMax?: bigint
   readonly precompiles: readonly PrecompileRule[]
 }
@@ -88,7 +88,9 @@ export interface PrecompileRule {
   readonly inputBytesMax?: number
 }
 
-/** The payment of a transaction that does not simply pay for its gas. Amounts are wei. */
+/**
+ * The payment of an OP stack transaction: a deposit's mint, or the fees on top of gas. Amounts are in wei.
+ */
 export type Payment =
   | { readonly kind: 'deposit'; readonly mint: bigint }
   | {
@@ -100,7 +102,7 @@ export type Payment =
 
 export interface PrecompileChange {
   readonly at: Uint8Array
-  /** The fork's address of the precompile that answers there. Absent: the account's own code does. */
+  /** The original address of the precompile that runs at `at`. If absent, the account's own code runs. */
   readonly runs?: Uint8Array
 }
 
@@ -159,12 +161,12 @@ interface Ran {
   /** Before refunds. */
   readonly gasSpent: bigint
   /**
-   * The shares that count for the block. From Amsterdam on, a block's gas is the larger of the two sums
-   * (EIP-8037).
+   * The transaction's contribution to the block's two gas totals. From Amsterdam on, a block's gas is the
+   * larger total (EIP-8037).
    */
   readonly blockGas: { readonly regular: bigint; readonly state: bigint }
   readonly output: Uint8Array
-  /** A run that failed has none, unless its chain logs fees. */
+  /** Empty for a failed run, unless the chain logs fees. */
   readonly logs: readonly EvmLog[]
 }
 
@@ -177,7 +179,7 @@ export type MissingKey =
 
 export interface Halted extends Ran {
   readonly kind: 'halt'
-  /** revm's name of the reason. */
+  /** revm's name for the halt reason. */
   readonly reason: string
   /**
    * The instruction at which the outermost frame stopped, and the number of items on its stack. Both are
@@ -188,8 +190,8 @@ export interface Halted extends Ran {
   /** The operand in the code of a `DUPN`, `SWAPN` or `EXCHANGE` (EIP-8024). */
   readonly immediate: number
   /**
-   * The operands of an instruction on memory or of a creation that failed for its cost or size, the top of the
-   * stack first. Topics and salts are not included. Empty if the constant cost of the instruction was not paid.
+   * If a memory instruction or a creation failed because of its cost or size, its operands, top of the stack
+   * first. Topics and salts are not included. Empty if the instruction's constant gas was not paid.
    */
   readonly operands: readonly bigint[]
 }
@@ -198,7 +200,7 @@ export type EvmOutcome =
   | (Ran & { readonly kind: 'success'; readonly created?: Uint8Array })
   | (Ran & { readonly kind: 'revert' })
   | Halted
-  /** The transaction cannot be in this block; `reason` is in revm's words. */
+  /** The transaction is not valid in this block. `reason` is revm's message. */
   | { readonly kind: 'invalid'; readonly reason: string }
   | { readonly kind: 'missing'; readonly keys: readonly MissingKey[] }
 

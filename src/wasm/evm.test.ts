@@ -49,7 +49,7 @@ function outputOf(outcome: EvmOutcome): bigint {
   return outcome.kind === 'success' ? bigintFrom(outcome.output) : -1n
 }
 
-test('an exception in a state read ends the run, reaches the caller, and leaves the instance usable', () => {
+test('an exception in a state read aborts the run, is rethrown and leaves the instance usable', () => {
   const evm = createEvm()
   const broken = new Error('the disk is gone')
   const failing = stateWith({
@@ -63,7 +63,7 @@ test('an exception in a state read ends the run, reaches the caller, and leaves 
   assert.equal(outputOf(evm.call(callTo(2))), 42n)
 })
 
-test('a run that ends because no read succeeds any more does not end the next one', () => {
+test('a run aborted by failing reads does not affect the next run', () => {
   const evm = createEvm()
   const over = new Error('its time is over')
   let isOver = false
@@ -83,7 +83,7 @@ test('a run that ends because no read succeeds any more does not end the next on
   assert.equal(outputOf(evm.call(callTo(2))), 42n)
 })
 
-test('a missing state key ends the run, and the outcome names the key', () => {
+test('a missing state key aborts the run and is reported in the outcome', () => {
   let evm = createEvm()
   const slot = `0x${'07'.padStart(64, '0')}`
   for (const [replaced, key] of [
@@ -102,7 +102,7 @@ test('a missing state key ends the run, and the outcome names the key', () => {
   assert.equal(outputOf(evm.call(callTo(2))), 42n)
 })
 
-test('a trap is a fault, and the next run uses a new instance', () => {
+test('a trap throws a Fault, and the next run uses a new instance', () => {
   const evm = createEvm()
   const absurd = { length: 0xffff_fff0 } as Uint8Array
   evm.bind(stateWith({ code: () => absurd }), environment)
@@ -114,7 +114,7 @@ test('a trap is a fault, and the next run uses a new instance', () => {
   assert.equal(outputOf(evm.call(callTo(2))), 42n)
 })
 
-test('a pace that throws ends an endless loop, and a loop of precompile calls, with what it threw', () => {
+test('a throwing pace callback aborts an infinite loop or a precompile loop with its error', () => {
   const evm = createEvm()
   const over = new Error('time is over')
   for (const [n, looksMax] of [
@@ -132,13 +132,13 @@ test('a pace that throws ends an endless loop, and a loop of precompile calls, w
   assert.equal(outputOf(evm.call(callTo(2))), 42n)
 })
 
-test('state that enters the EVM from within one of its reads is a bug', () => {
+test('re-entering the EVM from a state read fails an assertion', () => {
   const evm = createEvm()
   evm.bind(stateWith({ slot: () => (evm.call(callTo(1)), 0) }), environment)
-  assert.throws(() => evm.call(callTo(2)), /never enters the instance that called it/)
+  assert.throws(() => evm.call(callTo(2)), /must not re-enter the instance/)
 })
 
-test('code that does not fit in the cache is analysed again, not refused', () => {
+test('code that does not fit in the cache is analysed again instead of rejected', () => {
   const many = createWorld(
     Object.fromEntries(
       Array.from({ length: 40 }, (_, i) => [100 + i, { code: returning(`${i} .5b`.repeat(1)) }]),
@@ -150,7 +150,7 @@ test('code that does not fit in the cache is analysed again, not refused', () =>
     for (let i = 0; i < 40; i++) assert.equal(outputOf(evm.call(callTo(100 + i))), BigInt(i))
 })
 
-test('after the memory is freed the next run allocates it again, and an open session keeps its memory', () => {
+test('drop frees memory until the next run, but not while a session is open', () => {
   const evm = createEvm()
   evm.bind(world.view, environment)
   const before = outputOf(evm.call(callTo(2)))
@@ -161,7 +161,7 @@ test('after the memory is freed the next run allocates it again, and an open ses
   assert.doesNotThrow(() => evm.finish())
 })
 
-test('runs without any code leave no memory behind, as calls and in a session', () => {
+test('runs without code leak no memory, as calls or in a session', () => {
   const evm = createEvm()
   evm.bind(world.view, environment)
   evm.begin()
@@ -173,7 +173,7 @@ test('runs without any code leave no memory behind, as calls and in a session', 
   assert.ok(process.memoryUsage().external - before < 16 * 1024 * 1024)
 })
 
-test('a session finds nothing of the one before it, whether that was finished, abandoned or left open', () => {
+test('a session is isolated from the previous one, whether finished, abandoned or left open', () => {
   const { view, header, rules } = createWorld({
     1: { balance: 10n ** 18n },
     2: { code: returning('7 SLOAD 1 ADD DUP1 7 SSTORE') },
@@ -208,7 +208,7 @@ test('a session finds nothing of the one before it, whether that was finished, a
   }
 })
 
-test('credits to one account are added up, and a missing account is named', () => {
+test('credit sums amounts per account and reports a missing account', () => {
   const evm = createEvm()
   evm.bind(world.view, environment)
   evm.begin()
@@ -226,7 +226,7 @@ function byAddress({ accounts }: BlockChanges): BlockChange[] {
   return accounts.toSorted((a, b) => compareBytes(a.address, b.address))
 }
 
-test('a halt without a frame says nothing of the frame of an earlier run', () => {
+test('a halt without a frame does not report the frame of an earlier run', () => {
   const { view, header, rules } = createWorld({ 2: { code: code('1 0xffffffffffffffff MSTORE') } })
   const starved = { ...callTo(2), to: bigintTo(1n, 20), gas: 21_100n } // ecrecover costs 3,000
   for (const run of ['call', 'transact'] as const) {

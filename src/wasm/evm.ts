@@ -1,7 +1,9 @@
 /**
- * One EVM instance: it runs calls and block sessions on state that a host provides synchronously. An
- * exception in a host read ends the run and is thrown again here. A *missing* key ends the run, and the
- * outcome names the key. A trap destroys the instance; the next run creates a new one.
+ * The TypeScript interface to revm. An `Evm` wraps one WebAssembly instance and runs calls and block sessions
+ * on state that the host provides synchronously.
+ *
+ * An exception in a state read aborts the run and is rethrown to the caller. A *missing* key also aborts the
+ * run, and is reported in the outcome. A trap destroys the instance, and the next run creates a new one.
  */
 import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -35,8 +37,8 @@ const INPUT_BYTES = 1_024
 export const CODE_CACHE_BYTES = 64 * 1024 * 1024
 
 /**
- * Every run throws Fault core/trap after a trap, Fault core/failed where revm gave up, and any exception of
- * the host's state.
+ * An EVM instance. Any run may throw Fault wasm/trap after a trap, Fault wasm/failed if revm produced no
+ * outcome, or an exception from the host's state.
  */
 export interface Evm {
   /**
@@ -44,7 +46,7 @@ export interface Evm {
    * thousand jumps. If it throws, the run ends and the exception is rethrown.
    */
   bind(state: HostState, environment: EvmEnvironment, pace?: Pace): void
-  /** One transaction whose changes are dropped. */
+  /** Runs one transaction and discards its changes. */
   call(transaction: EvmTransaction, watcher?: RunWatcher): EvmOutcome
   /** Begins a block session and drops any open one. The session keeps all changes until `finish`. */
   begin(): void
@@ -52,24 +54,28 @@ export interface Evm {
   accessIndex(index: number): void
   transact(transaction: EvmTransaction, watcher?: RunWatcher): EvmOutcome
   /**
-   * Counts the logs that instructions of the last run have made, those of reverted frames too.
-   * @param kept the number of logs in its outcome. `places` has the position of each in that count, from 0.
+   * Counts the logs that instructions emitted in the last run, including those of reverted frames.
+   *
+   * @param kept the number of logs in the run's outcome
+   * @returns the total, and the zero-based position of each kept log among all emitted logs
    */
   logPlaces(kept: number): { readonly made: number; readonly places: readonly number[] }
-  /** A call by the system address, kept in the session. */
+  /** Runs a call from the system address and keeps its changes in the session. */
   systemCall(address: Uint8Array, data: Uint8Array): EvmOutcome
   /**
-   * One or more system calls that share warm keys and transient storage. The outcome is the last one's, with
-   * the logs of all.
+   * Runs one or more system calls that share warm keys and transient storage. Returns the last one's outcome,
+   * with the logs of all.
    */
   systemCalls(calls: readonly SystemCall[]): EvmOutcome
-  /** Adds wei to accounts in the session, once to each. 'missing' where the host does not have one of them. */
+  /**
+   * Adds wei to accounts in the session, once per account. Returns `missing` if the host lacks one of them.
+   */
   credit(credits: readonly Credit[]): Changed
   /** Replaces the code of an account in the session. */
   setCode(address: Uint8Array, code: Uint8Array): Changed
-  /** An account as the session has it, in the form of {@link HostState}. */
+  /** Reads an account from the session, in the format of {@link HostState}. */
   account(address: Uint8Array, out: Uint8Array): number
-  /** The same of a slot. */
+  /** Reads a storage slot from the session, in the format of {@link HostState}. */
   slot(address: Uint8Array, slot: Uint8Array, out: Uint8Array): number
   /** Ends the session and returns its net changes. */
   finish(): BlockChanges
@@ -81,7 +87,7 @@ export interface Evm {
 
 type Changed = 'done' | Extract<EvmOutcome, { kind: 'missing' }>
 
-// Part of the one singleton that a thread may have (core.ts): an instance costs 9 MB, and its code cache is
+// Part of the thread's only allowed singleton (`module.ts`). An instance costs 9 MB, and its code cache is
 // reused between runs.
 let ofThread: Evm | undefined
 let ofCalls: Evm | undefined
@@ -99,8 +105,8 @@ export function dropInstances(): void {
 }
 
 /**
- * The EVM of this thread. Runs must not interleave: bind, run and read the outcome without awaiting anything
- * in between.
+ * Returns this thread's shared EVM for block sessions. Runs must not interleave: bind, run and read the
+ * outcome without awaiting anything in between.
  */
 export function threadEvm(): Evm {
   ofThread ??= createEvm()
@@ -108,8 +114,8 @@ export function threadEvm(): Evm {
 }
 
 /**
- * A second one, for single calls, which may run while the first has a session. All callers share it, because an
- * instance keeps the memory of its largest run.
+ * Returns this thread's shared EVM for single calls, which may run while {@link threadEvm} has a session
+ * open. All callers share it, because an instance retains the memory of its largest run.
  */
 export function callEvm(): Evm {
   ofCalls ??= createEvm()
@@ -128,7 +134,7 @@ export function createEvm(): Evm {
     if (instance === undefined) {
       instance = newInstance(host.imports)
       instance.exports.code_cache(CODE_CACHE_BYTES)
-      // Not with `writer`, which holds the input of the run that needs this instance.
+      // Use a new writer, because `writer` holds the input of the run that needs this instance.
       if (environment !== undefined)
         send(instance, encodeEnvironment(new FlatWriter(INPUT_BYTES), environment))
     }
@@ -143,11 +149,11 @@ export function createEvm(): Evm {
   const trapped = (cause: unknown): Fault => {
     const said = instance?.panicText || messageOf(cause)
     instance = undefined
-    return new Fault('core/trap', `the EVM core failed: ${said}`, {}, { cause })
+    return new Fault('core/trap', `EVM WebAssembly module trapped: ${said}`, {}, { cause })
   }
-  /** Calls into the instance; a trap becomes Fault core/trap. */
+  /** Calls into the instance, converting a trap to Fault wasm/trap. */
   const enter = <T>(run: (core: CoreInstance) => T): T => {
-    assert(!running, 'a host import never enters the instance that called it')
+    assert(!running, 'host import must not re-enter the instance')
     host.thrown = undefined
     if (host.missing.length > 0) host.missing = []
     const entered = core()
@@ -169,7 +175,7 @@ export function createEvm(): Evm {
     rethrow()
     return decodeOutcome(output, host.missing)
   }
-  /** The instance records only what the watcher of this run wants. */
+  /** Runs with recording enabled only for the events that the watcher selects. */
   const watched = (
     watcher: RunWatcher | undefined,
     run: (kinds: number, stepsBytesMax: number) => EvmOutcome,
@@ -281,5 +287,5 @@ function send(core: CoreInstance, environment: Uint8Array): void {
 }
 
 function expectDone(status: number): void {
-  assert(status === 0, 'the core knows this layout and this order of calls')
+  assert(status === 0, 'WebAssembly module rejected the input layout or the call order')
 }

@@ -6,7 +6,7 @@ import { assert } from '#lib/assert.ts'
 import { bigintFrom, copyOf, fromUtf8 } from '#lib/bytes.ts'
 
 const TWO_TO_32 = 4_294_967_296
-/** Below this upper half, a 64-bit integer is exact as a number. */
+/** A 64-bit integer is exact as a number if its upper 32 bits are below this. */
 const EXACT_HIGH_END = 2_097_152
 
 /** A growing buffer that is reused after `restart`. The result of `written` is valid until the next write. */
@@ -33,13 +33,13 @@ export class FlatWriter {
   }
   u64(value: bigint): void {
     if (value === 0n) return this.zeros(8)
-    assert(value > 0n && value >> 64n === 0n, 'the value fits in 64 bits')
+    assert(value > 0n && value >> 64n === 0n, 'value must fit in 64 bits')
     const at = this.#room(8)
     this.#view.setBigUint64(at, value, true)
   }
   u128(value: bigint): void {
     if (value === 0n) return this.zeros(16)
-    assert(value > 0n && value >> 128n === 0n, 'the value fits in 128 bits')
+    assert(value > 0n && value >> 128n === 0n, 'value must fit in 128 bits')
     const at = this.#room(16)
     // The view writes the low 64 bits of the value.
     this.#view.setBigUint64(at, value, true)
@@ -47,7 +47,7 @@ export class FlatWriter {
   }
   u256(value: bigint): void {
     if (value === 0n) return this.zeros(32)
-    assert(value > 0n && value >> 256n === 0n, 'the value fits in 256 bits')
+    assert(value > 0n && value >> 256n === 0n, 'value must fit in 256 bits')
     const at = this.#room(32)
     for (let i = 0; i < 4; i++) this.#view.setBigUint64(at + 8 * i, value >> BigInt(192 - 64 * i))
   }
@@ -57,7 +57,7 @@ export class FlatWriter {
     for (let i = at; i < at + count; i++) this.#bytes[i] = 0
   }
   bytes(bytes: Uint8Array, length = bytes.length): void {
-    assert(bytes.length === length, 'the bytes have the length of their field')
+    assert(bytes.length === length, 'byte length must match the field')
     const at = this.#room(length)
     this.#bytes.set(bytes, at)
   }
@@ -78,7 +78,9 @@ export class FlatWriter {
   }
 }
 
-/** Reads an output. Results are copies, because the output may lie in the core's own memory. */
+/**
+ * Reads an output of the module. Results are copies, because the output may be a view of the module's memory.
+ */
 export class FlatReader {
   readonly #bytes: Uint8Array
   #at = 0
@@ -111,11 +113,11 @@ export class FlatReader {
   bytes(length: number): Uint8Array {
     return copyOf(this.#bytes, this.skip(length), length)
   }
-  /** u32 length, then that many bytes. */
+  /** Reads a u32 length, then that many bytes. */
   sized(): Uint8Array {
     return this.bytes(this.u32())
   }
-  /** Not by Array.from with a length, which costs more than reading a short item. */
+  /** Reads `count` items. Avoids `Array.from`, which costs more than reading a short item. */
   list<T>(count: number, read: () => T): T[] {
     const items: T[] = []
     for (let i = 0; i < count; i++) items.push(read())
@@ -134,7 +136,7 @@ export class FlatReader {
   skip(length: number): number {
     const at = this.#at
     this.#at += length
-    assert(this.#at <= this.#bytes.length, 'the core writes whole outputs')
+    assert(this.#at <= this.#bytes.length, 'output of the WebAssembly module is truncated')
     return at
   }
 }

@@ -1,7 +1,7 @@
 /**
- * The host side of the EVM's imports. An import never throws into WebAssembly, because the exception would
- * unwind past Rust. An exception of a state read is stored and thrown again after Rust has returned; a
- * missing key is recorded. Either ends the run.
+ * The host functions that the EVM's WebAssembly module imports. An import never throws into WebAssembly,
+ * because the exception would unwind past Rust frames. Instead, an exception from a state read is stored and
+ * rethrown after Rust returns, and a missing key is recorded. Either aborts the run.
  */
 import { assert } from '#lib/assert.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -19,18 +19,22 @@ export interface Host {
   readonly imports: CoreImports
   state: HostState | undefined
   pace: Pace
-  /** Of the run at hand. */
+  /** The watcher of the current run. */
   watcher: RunWatcher | undefined
   thrown: { readonly by: unknown } | undefined
   missing: MissingKey[]
 }
 
-/** @param core the instance that calls these imports */
+/**
+ * Creates the host imports for one EVM.
+ *
+ * @param getInstance returns the instance that calls these imports
+ */
 export function createHost(core: () => CoreInstance): Host {
   const bytes = (at: number, length: number): Uint8Array => core().view(at, length)
   /** Code can make many reads without a jump, so each read also calls `pace`. */
   const state = (): HostState => {
-    assert(host.state !== undefined, 'state is bound before a run')
+    assert(host.state !== undefined, 'state must be bound before a run')
     host.pace()
     return host.state
   }
@@ -99,7 +103,7 @@ export function createHost(core: () => CoreInstance): Host {
       record(events, length) {
         try {
           host.pace()
-          assert(host.watcher !== undefined, 'only a watched run is recorded')
+          assert(host.watcher !== undefined, 'events must be recorded only for a watched run')
           tell(
             host.watcher,
             core()
@@ -117,7 +121,7 @@ export function createHost(core: () => CoreInstance): Host {
   return host
 }
 
-/** Copies the code into memory that the core allocates and owns. Returns the code's length. */
+/** Copies the code into memory that the module allocates and owns. Returns the code's length. */
 function handOver(core: CoreInstance, code: Uint8Array, outPointer: number): number {
   if (code.length === 0) return 0
   const pointer = core.exports.alloc(code.length)

@@ -1,4 +1,4 @@
-/** Keccak-256 on the module of `keccak-module.ts`. */
+/** Computes keccak-256 with the generated WebAssembly module from `keccak-module.ts`. */
 import { INPUT_AT, type KeccakExports, keccakModule, RATE_BYTES } from './keccak-module.ts'
 
 const HASH_BYTES = 32
@@ -24,7 +24,7 @@ export class KeccakInstance {
     this.#hash = this.#bytes.subarray(0, HASH_BYTES)
   }
 
-  /** 32 bytes, valid until the next call. */
+  /** Returns the 32-byte hash, which is valid until the next call. */
   hash(data: Uint8Array): Uint8Array {
     const bytes = this.#bytes
     bytes.set(NO_STATE)

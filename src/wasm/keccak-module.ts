@@ -1,8 +1,11 @@
 /**
- * Generates a WebAssembly module with a single function: Keccak-f[1600] with all steps of a round unrolled and the
- * 25 lanes of the state in locals. The core compiled from Rust hashes at 145 MB/s, because its rounds are loops
- * over memory; this module reaches 330 MB/s (Node 24). Hashing is a tenth of the time to apply a block. A
- * loop emits the instructions in the binary format, because no available compiler produces faster code.
+ * Generates a WebAssembly module with a single function: Keccak-f[1600], with all steps of a round unrolled
+ * and the 25 lanes of the state in locals.
+ *
+ * Hashing takes a tenth of the time to apply a block. The module compiled from Rust hashes at 145 MB/s,
+ * because its rounds loop over memory; this one reaches 330 MB/s (Node 24). The binary instructions are
+ * emitted directly, because no available compiler produces faster code.
+ *
  * Sources: the Keccak reference, version 3.0, chapter 1.2; WebAssembly core specification, chapter 5.
  */
 
@@ -21,7 +24,7 @@ const LANES = 25
 /** The round constants fill the end of the memory's only page. */
 const PAGE_BYTES = 65_536
 const CONSTANTS_AT = PAGE_BYTES - 24 * 8
-/** All 24 would not fit in the processor's instruction cache. */
+/** Rounds per loop iteration. Unrolling all 24 would overflow the CPU's instruction cache. */
 const ROUNDS_IN_LOOP = 2
 const ROUND_CONSTANTS = [
   0x1n, 0x8082n, 0x800000000000808an, 0x8000000080008000n, 0x808bn, 0x80000001n, 0x8000000080008081n, 0x8000000000008009n, 0x8an,

@@ -5,7 +5,7 @@ import { createPrng } from '#lib/prng.ts'
 import { keccak256 } from './keccak.ts'
 import { KeccakStream } from './keccak-stream.ts'
 
-test('each digest of a stream is the hash of all bytes so far', () => {
+test('KeccakStream.digest returns the hash of all bytes so far', () => {
   const lengths = [0, ...Array<number>(280).fill(1), 136, 54_400, 3, 120_000]
   const bytes = createPrng('stream').bytes(lengths.reduce((sum, length) => sum + length))
   const stream = new KeccakStream()

@@ -1,9 +1,10 @@
-/** Keccak-256 over bytes that keep coming, with a digest at any time. RLPx authenticates its frames with it. */
+/** Incremental keccak-256, which RLPx uses for its frame MACs. */
 import { INPUT_AT, type KeccakExports, keccakModule, RATE_BYTES } from './keccak-module.ts'
 
 const BUFFER_BYTES = 400 * RATE_BYTES
 const HASH_BYTES = 32
 
+/** Hashes a stream of bytes. Taking a digest does not end the stream. */
 export class KeccakStream {
   readonly #exports = new WebAssembly.Instance(new WebAssembly.Module(keccakModule()))
     .exports as unknown as KeccakExports
@@ -25,7 +26,7 @@ export class KeccakStream {
     return this
   }
 
-  /** 32 bytes: the hash of all bytes so far. */
+  /** Returns the 32-byte hash of all bytes so far. */
   digest(): Uint8Array {
     const memory = this.#memory
     const [end, last] = [INPUT_AT + this.#waiting, INPUT_AT + RATE_BYTES - 1]

@@ -1,4 +1,7 @@
-/** Recovers the signer of a message (Yellow Paper appendix F). */
+/**
+ * secp256k1 signature recovery (ecrecover; Yellow Paper appendix F). Uses the native addon if it is
+ * installed, and WebAssembly otherwise.
+ */
 import { bigintTo, concatBytes } from '#lib/bytes.ts'
 import { hashInstance, nativeCode } from './core.ts'
 import { SPEC } from './evm-values.ts'
@@ -6,11 +9,13 @@ import { SPEC } from './evm-values.ts'
 const ORDER = 0xfffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141n
 export const ECRECOVER = { address: 1, gas: 3_000, inputBytes: 128, answerBytes: 36 } as const
 
-// Reused, because native code gets a fresh array only after V8 has moved it out of its heap.
+// These buffers are reused, because V8 must move a new array off its heap before native code can access it.
 const asked = new Uint8Array(ECRECOVER.inputBytes)
 const answer = new Uint8Array(ECRECOVER.answerBytes)
 
-/** The 20 bytes of the signer's address, or undefined where the signature is invalid. */
+/**
+ * Recovers the 20-byte address that signed a message hash, or returns undefined if the signature is invalid.
+ */
 export function recoverAddress(
   messageHash: Uint8Array,
   yParity: number,

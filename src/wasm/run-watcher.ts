@@ -1,12 +1,12 @@
 /**
- * The events of a run (`crates/src/watch.rs`), reported as they happen. The core records only the events
- * that the watcher selects. A run without a watcher has no overhead.
+ * Tracing hooks for the EVM, and the decoder for the events that `crates/src/watch.rs` emits during a run.
+ * The module records only the events that the watcher selects, so a run without a watcher has no overhead.
  */
 import { assert } from '#lib/assert.ts'
 import type { EvmLog } from './evm-values.ts'
 import { FlatReader } from './flat-bytes.ts'
 
-/** The instruction by which a frame began. The transaction's own frame counts as CALL or CREATE. */
+/** The instruction that started a frame. The transaction's own frame counts as CALL or CREATE. */
 export const FRAME_OPCODE = {
   create: 0xf0, call: 0xf1, callCode: 0xf2, delegateCall: 0xf4, create2: 0xf5, staticCall: 0xfa, selfDestruct: 0xff,
 } as const // biome-ignore format: one table
@@ -15,9 +15,9 @@ export interface EnteredFrame {
   /** One of {@link FRAME_OPCODE}. */
   readonly opcode: number
   readonly from: Uint8Array
-  /** Where the code comes from, the new contract's address, or who gets the balance of a self-destruct. */
+  /** The address of the code, the new contract or the beneficiary of a self-destruct. */
   readonly to: Uint8Array
-  /** Wei. A static call has none; a delegate call has that of its caller, and moves nothing. */
+  /** In wei. Absent for a static call. A delegate call inherits its caller's value and transfers nothing. */
   readonly value?: bigint
   readonly gas: bigint
   readonly input: Uint8Array
@@ -26,7 +26,7 @@ export interface EnteredFrame {
 export interface LeftFrame {
   readonly kind: 'success' | 'revert' | 'halt'
   readonly gasUsed: bigint
-  /** revm's name of the reason of a halt, with where the frame stopped. Empty otherwise. */
+  /** revm's name for the halt reason, or empty. The next fields describe where the frame stopped. */
   readonly reason: string
   readonly opcode: number
   readonly immediate: number
@@ -40,14 +40,14 @@ export interface AccountValues {
   readonly nonce: bigint
   readonly balance: bigint
   readonly codeHash: Uint8Array
-  /** Empty unless the watcher wants codes. */
+  /** Empty unless the watcher sets `hasCodes`. */
   readonly code: Uint8Array
 }
 
 interface Touch {
-  /** An instruction named it, as geth's access list tracer counts it. */
+  /** An instruction referenced it, as geth's access list tracer counts references. */
   readonly isNamed: boolean
-  /** That instruction could be paid for, or the transaction itself names it. */
+  /** That instruction had enough gas, or the transaction itself references it. */
   readonly isReached: boolean
 }
 
@@ -78,10 +78,10 @@ export interface RunWatcher {
     /** Calls, creations and self-destructs, each followed by its `exit`. */
     enter(frame: EnteredFrame): void
     exit(left: LeftFrame): void
-    /** A log of the frame that is open. It is void if that frame or one around it fails. */
+    /** A log of the current frame. It is discarded if that frame or an enclosing one fails. */
     log?(log: EvmLog): void
   }
-  /** After the run, and only if it was valid. */
+  /** Reports touched accounts after the run, provided that the transaction was valid. */
   readonly touched?: { readonly hasCodes?: boolean; account(account: TouchedAccount): void }
   /** Parity's vmTrace as JSON text, in pieces of ASCII. */
   readonly operations?: (piece: Uint8Array) => void
@@ -89,7 +89,7 @@ export interface RunWatcher {
   readonly steps?: StepWatcher
 }
 
-/** Steps as geth's struct logger tells them (eth/tracers/logger), separated by commas. */
+/** Receives steps in the format of geth's struct logger (eth/tracers/logger), separated by commas. */
 export interface StepWatcher {
   readonly hasStack: boolean
   readonly hasMemory: boolean
@@ -111,10 +111,13 @@ const EVENT = { enter: 1, exit: 2, log: 3, account: 4, text: 5 } as const
 const TOUCH = { named: 1, reached: 2, created: 4, destructed: 8 } as const
 const ENDS = ['success', 'revert', 'halt'] as const
 
-/** The `kinds` of watch.rs. */
+/** Returns the bit mask of events that a watcher selects: the `kinds` argument of watch.rs. */
 export function kindsOf({ frames, touched, operations, steps }: RunWatcher): number {
   if (steps !== undefined) {
-    assert((frames ?? touched ?? operations) === undefined, 'steps are told alone')
+    assert(
+      (frames ?? touched ?? operations) === undefined,
+      'a step watcher cannot be combined with other watchers',
+    )
     return (
       WANTED.steps |
       (steps.hasMemory ? WANTED.memory : 0) |
@@ -131,7 +134,11 @@ export function kindsOf({ frames, touched, operations, steps }: RunWatcher): num
   )
 }
 
-/** @param record whole events */
+/**
+ * Decodes recorded events and passes them to the watcher's callbacks.
+ *
+ * @param record a sequence of complete events
+ */
 export function tell(watcher: RunWatcher, record: Uint8Array): void {
   if (watcher.steps !== undefined) return watcher.steps.text(record)
   const r = new FlatReader(record)
@@ -153,7 +160,7 @@ export function tell(watcher: RunWatcher, record: Uint8Array): void {
         watcher.operations?.(r.sized())
         break
       default:
-        assert(kind === EVENT.account, 'the core records known events')
+        assert(kind === EVENT.account, 'unknown event kind from the WebAssembly module')
         watcher.touched?.account(readAccount(r))
     }
   }
@@ -168,7 +175,7 @@ function readEntered(r: FlatReader): EnteredFrame {
 
 function readLeft(r: FlatReader): LeftFrame {
   const kind = ENDS[r.u8()]
-  assert(kind !== undefined, 'a frame ends in a known way')
+  assert(kind !== undefined, 'unknown frame outcome from the WebAssembly module')
   const gasUsed = r.u64()
   const reason = r.text()
   const [opcode, immediate, stackItems] = [r.u8(), r.u8(), r.u32()]

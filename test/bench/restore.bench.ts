@@ -102,7 +102,7 @@ async function restore(
       return seconds
     }),
     secondsUntil(() => isRightAt('latest')),
-    secondsUntil(async () => process.log.includes('has all chunks')),
+    secondsUntil(async () => process.log.includes('downloaded all chunks')),
     secondsUntil(() => result(url, 'eth_getBlockTransactionCountByNumber', ['0x1'])),
   ])
   return {

@@ -38,7 +38,7 @@ export const bench: Bench = {
     })
     stack.defer(cluster.stop)
     const { process: replica, url } = cluster.replicas[0] as Cluster['replicas'][number]
-    await untilLogged(replica, 'at the end of the feed')
+    await untilLogged(replica, 'caught up with the feed; serving')
     const taker = new DroverProcess(
       'snapshot',
       'create',

@@ -1,12 +1,13 @@
-/** The long run of test/e2e/snapshot/base-and-top.ts. */
+/** Chaos scenario: the long run of the differential random walk in test/e2e/snapshot/base-and-top.ts. */
 import { messageOf } from '#lib/fault.ts'
 import { walkBaseAndTop } from '#test/e2e/snapshot/base-and-top.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Fire } from './chaos.ts'
 
 export const fire: Fire = {
-  name: 'base-and-top',
-  summary: 'a top on snapshots equals a flat store, through random blocks, reorganisations, folds and sweeps',
+  name: 'snapshot-base',
+  summary:
+    'a local layer over snapshots must equal a flat store through random blocks, reorgs, rebases and sweeps',
   flags: ['seeds'],
   async run({ quick, flags, say }) {
     const seeds = wholeFlag(flags, 'seeds', quick ? 50 : 1_000)

@@ -1,7 +1,7 @@
 /**
- * Replicas with an empty store catch up with a feed of M1 blocks, in memory cgroups of decreasing size. The
- * kernel kills no process, every replica becomes ready, and none takes several times as long as without a
- * limit.
+ * Chaos scenario: catch-up under memory pressure. Replicas with an empty store catch up with a feed of blocks
+ * from the M1 benchmark workload, in memory cgroups of decreasing size. No process may be OOM-killed, every
+ * replica must become ready, and none may take several times as long as without a limit.
  */
 import '#test/support/core.ts'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -24,7 +24,7 @@ import { groupsMissing, openMemoryGroup } from './memory-group.ts'
 const MB = 1_000_000
 /** The run without a limit comes first, as the baseline for the others. */
 const LIMITS_MB = [undefined, 1_024, 512]
-/** With little memory, file pages are read again and garbage collection runs more often. */
+/** Allowed slowdown under a limit, where file pages are read again and garbage collection runs more often. */
 const TIMES_AS_LONG_MAX = 4
 const GIVEN_UP_MS = scaled(240_000)
 const APPENDED_BLOCKS = 32
@@ -32,7 +32,7 @@ const LOOK_MS = 250
 
 export const fire: Fire = {
   name: 'catch-up',
-  summary: 'replicas on empty stores catch up --blocks N of M1 in ever less memory',
+  summary: 'empty replicas catch up with --blocks N of the M1 workload under decreasing memory limits',
   flags: ['blocks'],
   checkFlags: parseFlags,
   missing: groupsMissing,
@@ -53,7 +53,7 @@ export const fire: Fire = {
       const log = await cluster.openFeed()
       await fill(log, feed, blocks)
       await log.close()
-      say(`${blocks} blocks are on the feed`)
+      say(`published ${blocks} blocks to the feed`)
       let usualMs = 0
       for (const [i, limitMB] of LIMITS_MB.entries()) {
         const name = limitMB === undefined ? 'unlimited' : `${limitMB}MB`
@@ -62,8 +62,8 @@ export const fire: Fire = {
         for (const wrong of it.wrong) violations.push(`${name}: ${wrong}`)
         if (limitMB === undefined) usualMs = it.tookMs
         if (it.tookMs > TIMES_AS_LONG_MAX * usualMs)
-          violations.push(`${name}: ready after ${it.tookMs} ms, without a limit after ${usualMs} ms`)
-        say(`${name}: ready after ${it.tookMs} ms, at most ${it.anonymousMB} MB of anonymous memory`)
+          violations.push(`${name}: ready after ${it.tookMs} ms, compared with ${usualMs} ms without a limit`)
+        say(`${name}: ready after ${it.tookMs} ms, peak anonymous memory ${it.anonymousMB} MB`)
       }
     } finally {
       await cluster.stop()
@@ -108,13 +108,16 @@ async function caughtUp(
     while (process.isRunning && !(await serves(url, blocks))) {
       anonymousMB = Math.max(anonymousMB, anonymousMBOf(process.pid))
       if (performance.now() - startedMs > GIVEN_UP_MS) {
-        wrong.push(`it does not serve block ${blocks} after ${GIVEN_UP_MS} ms:\n${process.log.slice(-1_500)}`)
+        wrong.push(
+          `the replica did not serve block ${blocks} within ${GIVEN_UP_MS} ms:\n${process.log.slice(-1_500)}`,
+        )
         break
       }
       await sleep(LOOK_MS)
     }
     const tookMs = Math.round(performance.now() - startedMs)
-    if (!process.isRunning) wrong.push(`it ended (${process.ending}):\n${process.log.slice(-1_500)}`)
+    if (!process.isRunning)
+      wrong.push(`the replica exited (${process.ending}):\n${process.log.slice(-1_500)}`)
     if (group !== undefined && group.kills() > 0) wrong.push(`the kernel killed ${group.kills()} processes`)
     return { tookMs, anonymousMB, wrong }
   } finally {
@@ -128,7 +131,10 @@ async function serves(url: string, block: number): Promise<boolean> {
   return ok && Number((await answer(url, 'eth_blockNumber', [])).result) === block
 }
 
-/** Excludes file pages, because the kernel can reclaim them. */
+/**
+ * Returns the anonymous memory of a process in MB. File pages are excluded because the kernel can reclaim
+ * them.
+ */
 function anonymousMBOf(pid: number | undefined): number {
   const status = readFileSync(`/proc/${pid}/status`, 'utf8')
   return Math.round(Number(/^RssAnon:\s+(\d+) kB$/m.exec(status)?.[1] ?? 0) / 1_000)

@@ -1,6 +1,7 @@
 /**
- * Crowds of clients use one gateway while processes are killed and the chain is reorganised. No head goes
- * back, every batch is read at one block, and every shown block stays known.
+ * Chaos scenario: many concurrent callers use one gateway while processes are killed and the chain reorgs.
+ * The head must never move backwards, every batch must be read at one block, and every block that was served
+ * must stay available.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
@@ -16,7 +17,7 @@ const REORG_DEPTH_MAX = 4
 
 export const fire: Fire = {
   name: 'clients',
-  summary: '16 and 256 clients at one gateway under kills and reorgs (--seconds N for each crowd)',
+  summary: '16 and 256 callers at one gateway under kills and reorgs (--seconds N for each level)',
   flags: ['seconds'],
   checkFlags: parseFlags,
   missing: () => (anvilPath() === undefined ? 'anvil has no package for this platform' : undefined),
@@ -33,25 +34,25 @@ export const fire: Fire = {
         const answers = hammers.reduce((sum, hammer) => sum + hammer.answers, 0)
         counts[`answers_${clients}`] = answers
         violations.push(
-          ...hammers.flatMap(({ wrongs }) => wrongs.map((wrong) => `${clients} clients: ${wrong}`)),
+          ...hammers.flatMap(({ wrongs }) => wrongs.map((wrong) => `${clients} callers: ${wrong}`)),
         )
         if (hammers.some((hammer) => hammer.answers === 0))
-          violations.push(`${clients} clients: one of them got no answer`)
-        say(`${clients} clients: ${answers} answers, ${violations.length} violations`)
+          violations.push(`${clients} callers: one of them received no response`)
+        say(`${clients} callers: ${answers} responses, ${violations.length} violations`)
       } finally {
         await Promise.all(hammers.map((hammer) => hammer.stop()))
         await rig.close()
       }
     }
     return {
-      verdict: `${counts['answers_16']} and ${counts['answers_256']} judged answers, ${counts['kills']} kills, ${counts['reorgs']} reorgs`,
+      verdict: `${counts['answers_16']} and ${counts['answers_256']} responses checked, ${counts['kills']} kills, ${counts['reorgs']} reorgs`,
       violations,
       counts: { seconds, ...counts },
     }
   },
 }
 
-/** Repeats: kill a process or reorganise the chain, then wait until the cluster has recovered. */
+/** Repeatedly kills a process or triggers a reorg, and waits each time until the cluster has recovered. */
 async function disturb(
   rig: Rig,
   seconds: number,

@@ -1,7 +1,8 @@
 /**
- * Preloaded into each thread of a process. At SIGURG all threads collect their garbage, and each logs the bytes that
- * it still holds. So a fire can tell a leak from a heap that V8 has let grow. The memories of WebAssembly are counted
- * apart, because each keeps the size of its largest call until the thread drops it.
+ * Preload script that runs in every thread of a process. On SIGURG each thread runs a garbage collection and
+ * logs the bytes that it still holds, so a chaos test can distinguish a leak from a heap that V8 has let
+ * grow. WebAssembly memories are counted separately, because each stays at the size of its largest call until
+ * the thread drops it.
  */
 import { writeSync } from 'node:fs'
 import { getHeapStatistics } from 'node:v8'

@@ -1,6 +1,7 @@
 /**
- * Each of three members has 128 MB. The run measures how many batches the store serves, and then offers ten
- * times as many, whether or not answers come. Last it offers new keys until the store is full.
+ * Chaos scenario: an overloaded control store. Each of its three members is limited to 128 MB. The run
+ * measures how many batches the store can serve, then offers ten times that rate without waiting for
+ * responses. Finally it writes new keys until the store is full.
  */
 import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -16,7 +17,7 @@ const BATCHES = 250
 
 export const fire: Fire = {
   name: 'control-memory',
-  summary: 'members of the control store get 128 MB and ten times the load that they can serve',
+  summary: 'control store members run in 128 MB under ten times the load that they can serve',
   flags: ['seconds'],
   checkFlags: parseFlags,
   missing: groupsMissing,
@@ -27,20 +28,20 @@ export const fire: Fire = {
       const counts = await overload(rig, parseFlags({ quick, flags }).seconds)
       const kills = groups.reduce((sum, group) => sum + group.kills(), 0)
       const checks = {
-        'a member has ended': rig.members.some(({ process }) => !process.isRunning),
-        'nothing was refused': counts.refused === 0,
+        'a member exited': rig.members.some(({ process }) => !process.isRunning),
+        'no request was rejected': counts.refused === 0,
         'nothing was served': counts.served === 0,
-        'a request had no answer, or another than 200 and 503': counts.broken > 0,
+        'a request got no response, or a status other than 200 or 503': counts.broken > 0,
       }
       return {
-        verdict: `${counts.times} times the capacity: ${counts.served} served, ${counts.refused} refused, ${kills} killed`,
+        verdict: `${counts.times} times the capacity: ${counts.served} served, ${counts.refused} rejected, ${kills} killed`,
         violations: Object.entries(checks).flatMap(([what, isSo]) => (isSo ? what : [])),
         counts: {
           ...counts,
           kills,
           highestMegabytes: Math.round(Math.max(...groups.map((group) => group.highestBytes())) / 1e6),
         },
-        missing: counts.times < OVERLOAD ? ['the speed to offer ten times the capacity'] : [],
+        missing: counts.times < OVERLOAD ? ['enough CPU to offer ten times the capacity'] : [],
       }
     } finally {
       for (const group of groups) group.remove()
@@ -62,7 +63,10 @@ async function overload(rig: ControlRig, seconds: number) {
   return { capacity, times, served, refused, broken: broken + filling.broken, refusedAsFull: filling.full }
 }
 
-/** 1,024 small keys. A request must cost the store far more than its sender, or one machine could not overload it. */
+/**
+ * Builds a request that writes 1,024 small keys. It must cost the store far more than the sender, or one
+ * machine could not overload the store.
+ */
 function batchOf(n: number): Buffer {
   const commands = Array.from({ length: 64 }, (_, i) => ({
     kind: 'write',

@@ -1,4 +1,7 @@
-/** The users and the judge of the control store's simulation, on three real processes that are killed and stopped. */
+/**
+ * Chaos scenario: runs the workload and the linearizability checker of the control store's simulation against
+ * three real members, which are killed and paused.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -14,14 +17,14 @@ const RECOVERY_MS_MAX = scaled(60_000)
 
 export const fire: Fire = {
   name: 'control',
-  summary: 'members of the control store are killed and stopped; every history must be linearizable',
+  summary: 'control store members are killed and paused; every history must be linearizable',
   flags: ['engine', 'seconds', 'pause-ms', 'seed'],
   async run({ quick, flags }) {
     const engine = wordFlag(flags, 'engine', ENGINES) ?? 'drover'
     const { skip } = needs('etcd')
-    if (engine === 'etcd' && skip !== undefined) refuse('fire control', skip)
+    if (engine === 'etcd' && skip !== undefined) refuse('test:chaos control', skip)
     const [clock, random] = [createClock(), createPrng(wholeFlag(flags, 'seed', 1))]
-    // Small, so that a member that was away needs a snapshot.
+    // A small threshold, so that a member that was down needs a snapshot.
     await using rig = await startControlRig(engine, {
       flags: engine === 'drover' ? ['--control-snapshot-threshold=8KiB'] : [],
     })
@@ -48,7 +51,7 @@ export const fire: Fire = {
     ])
     const unsettled = await Promise.race([
       workload.settle(users[0]).then(async () => void (await watching)),
-      sleep(RECOVERY_MS_MAX, 'the store does not serve again'),
+      sleep(RECOVERY_MS_MAX, 'the control store did not recover'),
     ])
     const untried = (['locks', 'changes'] as const).filter((name) => workload.counts[name] === 0)
     if (!unsettled) for (const { control } of [...users, ...observers]) control.close()
@@ -64,7 +67,10 @@ export const fire: Fire = {
   },
 }
 
-/** A member that ends by itself fails the run, because `rig.leader` waits for all. */
+/**
+ * Kills and pauses members. One that exits by itself fails the run, because `rig.leader` waits for all of
+ * them.
+ */
 async function disturb(
   rig: ControlRig,
   random: Prng,

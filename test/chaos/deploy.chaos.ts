@@ -1,4 +1,7 @@
-/** The files of deploy/, the Containerfile and a release, each judged by its own program. A part without its programs is named. */
+/**
+ * Chaos scenario: validates the files in deploy/, the Containerfile and the release artifacts, each with the
+ * real tool that consumes it. A check whose tools are not installed is reported as missing.
+ */
 import { spawnSync } from 'node:child_process'
 import { globSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -22,7 +25,8 @@ const PARTS: Record<string, { programs: readonly string[]; run(dir: string): unk
 
 export const fire: Fire = {
   name: 'deploy',
-  summary: 'systemd verifies the units, buildah builds and starts the image, Kubernetes takes the manifests',
+  summary:
+    'systemd verifies the units, buildah builds and starts the image, Kubernetes accepts the manifests',
   flags: ['only'],
   missing(flags) {
     const lacks = chosen(flags).map(([name]) => lacksOf(name))
@@ -61,7 +65,10 @@ function lacksOf(name: string): string[] {
   return isDirty ? [...absent, 'a tree without uncommitted changes'] : absent
 }
 
-/** An unknown key is only a warning to systemd, so any line about a unit counts. */
+/**
+ * Verifies the systemd units. systemd only warns about an unknown key, so any output about a unit is a
+ * failure.
+ */
 function verifyUnits(): void {
   const units = globSync(join(ROOT, 'deploy', 'systemd', '*.service'))
   const { status, stderr } = spawnSync('systemd-analyze', ['verify', ...units], { encoding: 'utf8' })

@@ -1,7 +1,8 @@
 /**
- * Full, failing and corrupted disks, and jumping clocks. Each case gives a clear error with a code. Processes
- * that can serve continue to serve, and all recover when the cause is gone. At the end no data is lost or
- * duplicated. Only `Date` jumps: Drover measures time with the monotonic clock.
+ * Chaos scenario: full, failing and corrupted disks, and wall-clock jumps. Each case must produce a clear
+ * error with a code. Processes that can still serve must keep serving, and all must recover once the cause is
+ * removed. At the end no data may be lost or duplicated. Only `Date` jumps, because Drover measures time with
+ * the monotonic clock.
  */
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,7 +19,7 @@ import { openRig, type Rig } from './rig.ts'
 import { limitFileSize, mountSmallDisk, type SmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
 
 const SEEN_MS = 60_000
-/** Long enough for a process to end if it cannot survive the fault. */
+/** Long enough for a process to exit if it cannot survive the fault. */
 const STAND_MS = 3_000
 const HOUR_MS = 3_600_000
 const BIG_DATA_BYTES = 60_000
@@ -30,8 +31,7 @@ interface Scene {
 
 export const fire: Fire = {
   name: 'disk',
-  summary:
-    'full disks of feed host, master and replica, a disk that fails, a flipped bit, a clock that jumps',
+  summary: 'full disks on feed host, master and replica; a failing disk; a flipped bit; wall-clock jumps',
   flags: ['only'],
   missing: () => (anvilPath() === undefined ? 'anvil has no package for this platform' : smallDisksMissing()),
   async run({ say, flags }) {
@@ -66,11 +66,11 @@ export const fire: Fire = {
           await play(scene)
           await grows(rig.cluster.gateway.url, 2)
           passed++
-          say(`${name}: held (${Math.round((performance.now() - startedMs) / 1_000)} s)`)
+          say(`${name}: passed (${Math.round((performance.now() - startedMs) / 1_000)} s)`)
         } catch (thrown) {
           violations.push(`${name}: ${messageOf(thrown)}`)
           say(`${name}: ${messageOf(thrown)}`)
-          for (const disk of mounts) disk.empty() // or all later scenes would fail too
+          for (const disk of mounts) disk.empty() // otherwise all later cases would fail too
         }
       }
       await rig.quiet()
@@ -84,7 +84,7 @@ export const fire: Fire = {
       await rig.close()
     }
     return {
-      verdict: `${passed} scenes: clear errors, nothing lost, recovery when the cause goes`,
+      verdict: `${passed} cases: clear errors, no data lost, recovery once the cause is removed`,
       violations,
       counts: { scenes: passed },
     }
@@ -95,30 +95,30 @@ const scenes: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
   'feed-full': async ({ rig, disks }) => {
     const { feed, master, gateway } = rig.cluster
     disks.feed.fill()
-    await said(feed, /no space is left for .*feed/)
+    await said(feed, /no space left for .*feed/)
     await stands(rig, [feed, master, gateway.process])
     disks.feed.empty()
   },
   'feed-failing': async ({ rig }) => {
     const { feed, master, gateway, dir } = { ...rig.cluster, dir: rig.dir }
     limitFileSize(feed.pid as number, statSync(lastSegment(dir)).size)
-    await said(feed, /the disk failed at .*EFBIG/)
+    await said(feed, /disk I\/O failed on .*EFBIG/)
     await stands(rig, [feed, master, gateway.process])
     limitFileSize(feed.pid as number, undefined)
   },
   'replica-full': async ({ rig, disks }) => {
     const [first] = rig.cluster.replicas
-    if (first === undefined) throw new Error('there is a replica')
+    if (first === undefined) throw new Error('the cluster has no replica')
     const big = bigTraffic(rig)
     try {
       disks.r1.fill()
-      await said(first.process, /the disk is full: no block is written until there is room/)
+      await said(first.process, /the disk is full: block writes are paused/)
       const stuckAt = Number(await result(first.url, 'eth_blockNumber'))
       await grows(rig.cluster.gateway.url, 2)
       if (Number(await result(first.url, 'eth_getTransactionCount', [DEV_ACCOUNTS[0], 'latest'])) === 0)
         throw new Error('the replica does not serve its stored blocks')
       disks.r1.empty()
-      await waitFor('the replica to go on', SEEN_MS, async () =>
+      await waitFor('the replica to resume', SEEN_MS, async () =>
         Number(await result(first.url, 'eth_blockNumber')) > stuckAt + 2 ? true : undefined,
       )
     } finally {
@@ -153,7 +153,7 @@ const scenes: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     )
     if (!/damaged at byte \d+.*feed\/damaged/s.test(refused))
       throw new Error(`no clear error: ${refused.slice(-300)}`)
-    if (!readFileSync(file).equals(flipped)) throw new Error('a damaged feed was changed')
+    if (!readFileSync(file).equals(flipped)) throw new Error('the feed host modified a corrupt segment')
     writeFileSync(file, whole)
     await feed.start()
   },
@@ -177,10 +177,10 @@ const scenes: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
         const before = Number(await result(gateway.url, 'eth_blockNumber'))
         await grows(gateway.url, 4)
         if (Number(await result(gateway.url, 'eth_blockNumber')) < before)
-          throw new Error('the head went back')
+          throw new Error('the head moved backwards')
       }
       const ended = all.find((one) => !one.isRunning)
-      if (ended !== undefined) throw new Error(`drover ${ended.args[0]} ended: ${ended.log.slice(-300)}`)
+      if (ended !== undefined) throw new Error(`drover ${ended.args[0]} exited: ${ended.log.slice(-300)}`)
     } finally {
       delete process.env['FIRE_CLOCK_FILE']
       delete process.env['NODE_OPTIONS']
@@ -192,7 +192,7 @@ const scenes: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
   },
 }
 
-/** Sends transactions with much data, so that stores grow. */
+/** Sends transactions with large calldata, so that the stores grow. */
 function bigTraffic({ anvil }: Rig): NodeJS.Timeout {
   const [, from, to] = DEV_ACCOUNTS
   const data = `0x${'ab'.repeat(BIG_DATA_BYTES)}`
@@ -201,26 +201,26 @@ function bigTraffic({ anvil }: Rig): NodeJS.Timeout {
   }, 200)
 }
 
-/** Waits for a message in the process's log, from now on. */
+/** Waits for a new log line of the process that matches `what`. */
 async function said(process: DroverProcess, what: RegExp): Promise<void> {
   const before = process.log.length
   const isSaid = (): boolean => what.test(process.log.slice(Math.min(before, process.log.length - 1)))
   await waitFor(
-    `drover ${process.args[0]} to say ${what}`,
+    `drover ${process.args[0]} to log ${what}`,
     SEEN_MS,
     () => isSaid() || !process.isRunning || undefined,
   )
   if (!process.isRunning)
-    throw new Error(`drover ${process.args[0]} ended (${process.ending}): ${process.log.slice(-500)}`)
+    throw new Error(`drover ${process.args[0]} exited (${process.ending}): ${process.log.slice(-500)}`)
 }
 
-/** Checks that none of the processes ends, and that the gateway still answers. */
+/** Checks that none of the processes exits and that the gateway still responds. */
 async function stands({ cluster }: Rig, processes: readonly DroverProcess[]): Promise<void> {
   await result(cluster.gateway.url, 'eth_getBalance', [DEV_ACCOUNTS[0], 'latest'])
   await sleep(STAND_MS)
   await result(cluster.gateway.url, 'eth_getBalance', [DEV_ACCOUNTS[0], 'latest'])
   for (const process of processes)
-    if (!process.isRunning) throw new Error(`drover ${process.args[0]} ended: ${process.log.slice(-500)}`)
+    if (!process.isRunning) throw new Error(`drover ${process.args[0]} exited: ${process.log.slice(-500)}`)
 }
 
 function lastSegment(dir: string): string {
@@ -228,6 +228,6 @@ function lastSegment(dir: string): string {
     .filter((file) => file.endsWith('.log'))
     .sort()
     .at(-1)
-  if (name === undefined) throw new Error('the feed has a segment')
+  if (name === undefined) throw new Error('the feed has no segment')
   return join(dir, 'feed', name)
 }

@@ -1,6 +1,6 @@
 /**
- * Faults of masters, their clients and the brokers. They are drawn from a seed, so that a run can be
- * repeated.
+ * Fault injection for masters, their execution clients and the Kafka brokers. Faults are drawn from a seed,
+ * so a run can be reproduced.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Prng } from '#lib/prng.ts'
@@ -11,10 +11,10 @@ import type { DroverProcess } from '#test/support/drover-process.ts'
 import type { KafkaBroker } from '#test/support/kafka-broker.ts'
 
 export interface PlannedFault {
-  /** `m1`, `c1` (its client), `b1`, or `b-leader`: the broker that leads at that moment. */
+  /** `m1`, `c1` (the execution client of m1), `b1`, or `b-leader` (the broker that leads at that moment). */
   readonly victim: string
   readonly deed: Deed
-  /** Time from the beginning of the round to the fault. */
+  /** Delay from the start of the round to the fault. */
   readonly afterMs: number
   /** Duration of the fault. */
   readonly forMs: number
@@ -36,10 +36,11 @@ const LATE_MS_MIN = 100
 const LATE_MS_MAX = 3_000
 
 /**
- * Draws the faults of one round. Each has a different victim. At most one victim is a broker, so that the
- * others can replace it.
- * @param plan masters: 0 for faults of brokers only; pauseMsMax: longest pause. The length of pauses is
- * distributed logarithmically
+ * Draws the faults of one round, each with a different victim. At most one victim is a broker, so that the
+ * others can take over.
+ *
+ * @param plan `masters` is 0 for broker faults only. `pauseMsMax` is the longest pause; pause lengths are
+ *   log-uniform.
  */
 export function drawFaults(
   prng: Prng,
@@ -67,7 +68,7 @@ export function describe(faults: readonly PlannedFault[]): string {
   return faults.map(({ victim, deed, forMs }) => `${deed} ${victim} ${forMs} ms`).join(', ')
 }
 
-/** Resolves when the victim has been restarted or resumed. */
+/** Injects a fault, and resolves when the victim has been restarted or resumed. */
 export async function carryOut(rig: KafkaRig, fault: PlannedFault): Promise<void> {
   await sleep(fault.afterMs)
   const place = Number(fault.victim.slice(1)) - 1
@@ -107,7 +108,7 @@ async function toClient(client: FedClient, { deed, forMs }: PlannedFault): Promi
   else await client.kill({ wipe: deed === 'wipe', downMs: forMs })
 }
 
-/** The broker only returns after the others have continued without it. */
+/** Injects a broker fault. The broker comes back only after the others have made progress without it. */
 async function toBroker(rig: KafkaRig, broker: KafkaBroker, { deed, forMs }: PlannedFault): Promise<void> {
   if (deed === 'pause') broker.pause()
   else await broker.stop(deed === 'kill' ? 'SIGKILL' : 'SIGTERM')

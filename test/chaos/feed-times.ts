@@ -1,6 +1,6 @@
 /**
- * Records when each block is first complete on the feed. It reads the feed on its own connection, and
- * survives restarts of the broker.
+ * Records when the frame of each block is first complete on the feed. The recorder reads the feed over its
+ * own connection and survives broker restarts.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { RecordLog } from '#io/record-log/record-log.ts'
@@ -9,7 +9,7 @@ import { decodeRecord } from '#feed/codec/record.ts'
 const REOPEN_MS = 200
 
 export class FeedTimes {
-  /** By block hash; `performance.now()`. */
+  /** The `performance.now()` at which each frame was complete, by block hash. */
   readonly wholeAtMs = new Map<string, number>()
   readonly #stop = new AbortController()
   readonly #done: Promise<void>

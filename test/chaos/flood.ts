@@ -1,11 +1,14 @@
-/** Overloads a server. Many clients, each with its own address, request large answers without pause. */
+/**
+ * Load generator that overloads a server: many callers, each with its own source address, request large
+ * responses without pause.
+ */
 import { connect } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 export interface FloodCounts {
   offered: number
   answered: number
-  /** Answers with 503 and -32005. */
+  /** Responses with HTTP 503 and code -32005. */
   refused: number
   /** Refused or broken connections. */
   lost: number
@@ -17,12 +20,16 @@ export interface Flood {
   stop(): Promise<void>
 }
 
-/** Delay before a refused client retries. */
+/** Delay before a rejected caller retries. */
 const AGAIN_MS = 5
 const HEAD_END = '\r\n\r\n'
 const REFUSAL_CHARACTERS_MAX = 500
 
-/** @param options.body the body of every request */
+/**
+ * Starts the flood.
+ *
+ * @param options.body the body of every request
+ */
 export function startFlood(options: {
   readonly port: number
   readonly body: string

@@ -1,7 +1,8 @@
 /**
- * Three gateways behind HAProxy in round robin, four replicas, Kafka, two masters and a control store of three. Clients
- * ask as fast as they can while processes are killed, paused and upgraded, and the chain is reorganised. Before that,
- * the same clients ask the two geth nodes of the masters behind the same balancer, and no process fails.
+ * Chaos scenario: consistency across a gateway group. Three gateways run behind round-robin HAProxy, with
+ * four replicas, Kafka, two masters and a three-member control store. Callers send requests as fast as they
+ * can while processes are killed, paused and upgraded and the chain reorgs. As a baseline, the same callers
+ * first query the masters' two geth nodes behind the same balancer, without faults.
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -28,7 +29,8 @@ const PAUSE_MS = 2_500
 
 export const fire: Fire = {
   name: 'gateways',
-  summary: 'clients hop between three gateways while processes fail, beside two geth behind HAProxy',
+  summary:
+    'callers switch between three gateways while processes fail, compared with two geth nodes behind HAProxy',
   flags: ['answers', 'seconds', 'clients', 'geth-seconds', 'logs'],
   checkFlags: parseFlags,
   missing: () => needs('geth', 'kafka', 'haproxy').skip,
@@ -122,7 +124,10 @@ async function askGeth(
   return clients.stop()
 }
 
-/** One fault after the other until there are enough answers, or the time is over. The first half has fast blocks. */
+/**
+ * Injects one fault after another until there are enough responses or time runs out. The first half of the
+ * run has fast blocks.
+ */
 async function disturb(
   { rig, front, chain, clients }: { rig: KafkaRig; front: TestFront; chain: Chain; clients: Clients },
   { quick, flags, say }: FireOptions,
@@ -142,8 +147,8 @@ async function disturb(
     await Promise.all(front.urls.map((url) => grows(url, 2)))
     const failed = counts.failed - before
     const line = `${name}: ${failed} requests failed${failed > 0 ? ` (${clients.failure})` : ''}`
-    say(`${line}; ${counts.answers} answers, ${counts.stepsBack} steps back`)
-    // Only a gateway takes requests with it: those on its connections.
+    say(`${line}; ${counts.answers} responses, ${counts.stepsBack} head regressions`)
+    // Only the loss of a gateway may fail requests: those in flight on its connections.
     if (failed > 0 && !/gateway|coordinator/.test(name)) wrongs.push(line)
   }
   return { faults, wrongs }
@@ -181,7 +186,7 @@ async function faultsOf({ cluster, dir }: KafkaRig, front: TestFront): Promise<r
 
 function summaryOf({ counts }: Verdict): string {
   const { answers, requests, stepsBack, shownButUnknown, tornBatches } = counts
-  return `${answers} answers in ${requests} requests, ${stepsBack} steps back, ${shownButUnknown} blocks shown but unknown, ${tornBatches} torn batches`
+  return `${answers} responses in ${requests} requests, ${stepsBack} head regressions, ${shownButUnknown} blocks served and later unknown, ${tornBatches} torn batches`
 }
 
 function keepAllLogs(rig: KafkaRig, { gateways }: TestFront, dir: string | undefined): void {

@@ -1,6 +1,6 @@
 /**
- * Measures how long users wait for a new block: from the first execution client that has it until the gateway
- * shows it.
+ * Measures head latency, which is how long users wait for a new block: the time from the first execution
+ * client that has the block until the gateway serves it.
  */
 import type { HeadWatch } from './head-watch.ts'
 import type { Hex } from '#test/e2e/geth/devnet.ts'
@@ -8,22 +8,24 @@ import type { FedClient } from '#test/e2e/geth/fed-client.ts'
 import type { Network } from '#test/e2e/geth/network.ts'
 import type { FeedTimes } from './feed-times.ts'
 
-/** Delays of one block, measured from the first client that had it. */
+/** Delays of one block, measured from the first execution client that had it. */
 interface Delay {
   readonly ms: number
-  /** Until a client with a live master had the block. Before that, it could not be published. */
+  /** Time until the client of a live master had the block. It could not be published earlier. */
   readonly toSurvivorMs: number
-  /** Until its frame was complete on the feed. The rest of `ms` is the delay of replicas and gateway. */
+  /** Time until its frame was complete on the feed. The rest of `ms` is spent in replicas and the gateway. */
   readonly toFeedMs: number
 }
 
 export interface Delays {
-  /** Median and maximum delay of the blocks since `fromMs`, as counts with this name. */
+  /** Returns the median and maximum delay of the blocks since `fromMs`, as counts under `name`. */
   since(name: string, fromMs: number, watch: HeadWatch | undefined): Record<string, number>
   /**
-   * The slowest block around a master's death. It covers blocks that clients had from one block time before
-   * the death on. For a block that is not shown yet, the delay up to now counts.
-   * @param dead the client of the master that died at `fromMs`
+   * Returns the delays of the slowest block around a master's death. It considers the blocks that clients had
+   * from one block time before the death onwards. A block that is not served yet counts with its delay so
+   * far.
+   *
+   * @param dead the execution client of the master that died at `fromMs`
    */
   afterDeath(fromMs: number, dead: FedClient, watch: HeadWatch | undefined): Delay
   ofDeaths(): Record<string, number>
@@ -74,7 +76,7 @@ export function createDelays(network: Network, feed: FeedTimes, blockTimeMs: num
   }
 }
 
-/** A quantile of the delays: 0 is the smallest, 1 the largest. */
+/** Returns a quantile of the delays, from 0 (the minimum) to 1 (the maximum). */
 function at(delays: readonly number[], part: number): number {
   const sorted = delays.toSorted((a, b) => a - b)
   return Math.round(sorted[Math.floor((sorted.length - 1) * part)] ?? 0)

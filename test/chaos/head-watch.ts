@@ -1,6 +1,6 @@
 /**
- * Polls one server's head. It records when each block first appears, and checks that the head never goes
- * back.
+ * Polls the head of one server, records when each block first appears, and checks that the head never moves
+ * backwards.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answer } from '#test/support/json-rpc.ts'
@@ -10,10 +10,10 @@ const ANSWER_MS_MAX = scaled(45_000)
 
 export class HeadWatch {
   highest = -1
-  /** `performance.now()` at which a block or a later one was first shown, by block number. */
+  /** The `performance.now()` at which each block, or a later one, was first served, by block number. */
   readonly seenAtMs: number[] = []
   readonly wrongs: string[] = []
-  /** Number of requests without a valid answer. */
+  /** Number of requests without a valid response. */
   unanswered = 0
   readonly #name: string
   readonly #url: string

@@ -1,7 +1,7 @@
 /**
- * Ten clients send the heaviest requests to the replicas without pause, while blocks arrive. They ask for
- * long fee histories, wide log ranges, proofs of 1,024 slots and calls of 50 Mgas. Each must be answered
- * correctly. No replica may be considered dead, and no light read may fail.
+ * Chaos scenario: ten callers send the most expensive requests to the replicas without pause while blocks
+ * arrive: long fee histories, wide log ranges, proofs of 1,024 slots and calls of 50 Mgas. Every response
+ * must be correct, no replica may be evicted as dead, and no light read may fail.
  */
 import '#test/support/core.ts'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -29,24 +29,27 @@ import type { Fire } from './chaos.ts'
 
 const WORLD_SLOTS = 50_000
 const READY_MS = 300_000
-/** Bodies, receipts and logs of a block on mainnet. Few changes of state, because each replica and this process keep its trie. */
+/**
+ * Blocks with mainnet-sized bodies, receipts and logs. They change little state, because each replica and
+ * this process maintain the state trie.
+ */
 const PROFILE = { ...M1, accounts: 60, slots: 90 }
-/** Mainnet's. */
+/** The block time of mainnet. */
 const BLOCK_MS = 12_000
 const LIGHT_EVERY_MS = 10
 const LOAD_CORE = 1
 /** A period of light reads only. If replicas are unresponsive even then, the machine is too busy. */
 const CALM_MS = 5_000
 const SLOTS = 1_024
-/** State of the block that is asked about stays within it. */
+/** The state history in blocks. It is long enough to keep the queried block's state available. */
 const HORIZON = 512
-/** A retry of a client, which counts as a refusal. */
+/** Delay before a caller retries. Each retry counts as a rejection. */
 const AGAIN_MS = 20
 
 export const fire: Fire = {
   name: 'heavy',
   summary:
-    'heavy requests of --clients N without pause for --seconds N, over --blocks N of M1, beside light reads',
+    '--clients N send heavy requests for --seconds N over --blocks N of the M1 workload, alongside light reads',
   flags: ['clients', 'seconds', 'blocks', 'replicas', 'block-ms'],
   async run({ quick, flags, say }) {
     const clients = wholeFlag(flags, 'clients', 10)
@@ -55,7 +58,8 @@ export const fire: Fire = {
     const replicas = wholeFlag(flags, 'replicas', 4)
     const blockMs = wholeFlag(flags, 'block-ms', BLOCK_MS)
     const rig = await openRig({ blocks, replicas }, say)
-    // A process of its own: this one compares long answers, and would count its own delays.
+    // Light reads run in a separate process: this one compares long responses, which would inflate their
+    // latency.
     const load = startLoad({ core: LOAD_CORE })
     try {
       const kinds = kindsAt(blocks)
@@ -65,7 +69,7 @@ export const fire: Fire = {
       await load.run(lightReads(url, CALM_MS / 1_000))
       const calm = (await evictionsOf(url)) - evictionsBefore
       const counts = noCounts()
-      // Comparing long answers is work of the clients, which have machines of their own.
+      // Comparing long responses is the callers' work, and real callers run on their own machines.
       await lowerPriority(/./, constants.priority.PRIORITY_LOW)
       const endMs = performance.now() + 1_000 * seconds
       const [light] = await Promise.all([
@@ -89,7 +93,7 @@ interface Kind {
   readonly params: readonly unknown[]
 }
 
-/** All at one block, so that the right answer stays the same. */
+/** Returns the heavy requests, all pinned to one block so that the correct responses do not change. */
 function kindsAt(block: number): readonly Kind[] {
   const at = `0x${block.toString(16)}`
   const event = toHex(slotKey(0, 20))
@@ -107,7 +111,7 @@ function kindsAt(block: number): readonly Kind[] {
 interface Counts {
   answered: number
   refused: number
-  /** What refusals said, by method. */
+  /** The messages of rejected requests, by method. */
   readonly refusals: Set<string>
   readonly wrong: string[]
 }
@@ -116,7 +120,7 @@ const noCounts = (): Counts => ({
   ...{ answered: 0, refused: 0, refusals: new Set<string>(), wrong: [] },
 })
 
-/** The answers of all replicas before the load starts. */
+/** Fetches the expected responses before the load starts. All replicas must agree on them. */
 async function calmly({ replicas }: Cluster, kinds: readonly Kind[]): Promise<readonly string[]> {
   const answers: string[] = []
   for (const { method, params } of kinds) {
@@ -124,7 +128,9 @@ async function calmly({ replicas }: Cluster, kinds: readonly Kind[]): Promise<re
     for (const { url } of replicas) texts.add(await textOf(url, { method, params }))
     const [text] = texts
     if (text === undefined || texts.size > 1 || text.includes('"error"'))
-      throw new Error(`${method}: replicas say ${[...texts].map((one) => one.slice(0, 300)).join(' or ')}`)
+      throw new Error(
+        `${method}: replicas returned ${[...texts].map((one) => one.slice(0, 300)).join(' or ')}`,
+      )
     answers.push(text)
   }
   return answers
@@ -189,18 +195,19 @@ function report(
 ) {
   const p99Ms = Math.round(light.p99Ms * 10) / 10
   const violations = [...wrong]
-  if (answered === 0) violations.push('no heavy request was answered')
+  if (answered === 0) violations.push('no heavy request succeeded')
   const { calm, evictions } = shape
   if (calm === 0) {
-    if (refused > 0) violations.push(`${refused} heavy requests were refused: ${[...refusals].join(', ')}`)
+    if (refused > 0) violations.push(`${refused} heavy requests were rejected: ${[...refusals].join(', ')}`)
     if (light.failures > 0)
       violations.push(`${light.failures} light reads failed, the first: ${light.firstFailure}`)
-    if (evictions > 0) violations.push(`${evictions} times a replica was taken for dead`)
+    if (evictions > 0) violations.push(`a replica was evicted as dead ${evictions} times`)
   }
   return {
-    verdict: `${answered} heavy requests answered; eth_getBalance p99 ${p99Ms} ms`,
+    verdict: `${answered} heavy requests served; eth_getBalance p99 ${p99Ms} ms`,
     violations,
-    missing: calm === 0 ? [] : [`time for this: replicas were silent ${calm} times beside light reads alone`],
+    missing:
+      calm === 0 ? [] : [`spare CPU: replicas were unresponsive ${calm} times under light reads alone`],
     counts: {
       ...shape,
       answered,
@@ -215,12 +222,12 @@ function report(
 
 interface Rig {
   readonly cluster: Cluster
-  /** Further blocks until then. */
+  /** Keeps publishing blocks until `endMs`. */
   grow(endMs: number, blockMs: number): Promise<void>
   close(): Promise<void>
 }
 
-/** A feed of M1 whose state roots are right, and replicas at its end. */
+/** Starts a feed of M1 blocks with valid state roots, and replicas that have caught up with it. */
 async function openRig(
   { blocks, replicas }: { readonly blocks: number; readonly replicas: number },
   say: (line: string) => void,
@@ -238,14 +245,14 @@ async function openRig(
     const cluster = await startCluster({
       ...UNCACHED,
       ...{ client: 'ws://127.0.0.1:9', genesisFile, masters: 0, replicas, horizon: HORIZON },
-      // A slow machine must not decide: calls may take as long as a gateway waits.
+      // The result must not depend on a slow machine, so calls may run as long as a gateway waits for them.
       replicaOptions: ['--trie', '--rpc-evm-timeout', '30s'],
       onFeed: (log) => log.append([feed.generation]),
     })
     const log = await cluster.openFeed()
     for (let i = 0; i < blocks; i++) await log.append(feed.next())
     await log.close()
-    say(`${blocks} blocks are on the feed`)
+    say(`published ${blocks} blocks to the feed`)
     await waitFor(
       'the gateway to serve the last block',
       READY_MS,
@@ -254,7 +261,7 @@ async function openRig(
           `"0x${blocks.toString(16)}"`,
         ) || undefined,
     )
-    say('all replicas are at its end')
+    say('all replicas have caught up')
     return {
       cluster,
       grow: (endMs, blockMs) => growUntil(cluster, feed, { endMs, blockMs }),

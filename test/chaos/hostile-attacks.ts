@@ -1,4 +1,7 @@
-/** The attacks of the hostile run. Each sends so many requests to one process, and judges the answers. */
+/**
+ * The attacks of the `hostile` chaos scenario. Each sends a given number of requests to one process and
+ * validates the responses.
+ */
 import { messageOf } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
 import { createHostile, type HostileRequest, wrongAnswer } from './hostile-bodies.ts'
@@ -15,13 +18,16 @@ export interface Siege {
 }
 
 const CONNECTIONS = 48
-/** Requests in flight on one connection of HTTP. */
+/** Requests in flight on one HTTP connection. */
 const PIPELINE = 4
-/** Attempts for a request whose connection closed after the refusal of an earlier request. */
+/** Attempts for a request whose connection was closed because an earlier request was rejected. */
 const ATTEMPTS_MAX = 20
-/** Each message that is not JSON costs a WebSocket, and the system has too few ports for all of them. */
+/**
+ * Share of messages that are not JSON. Each closes its WebSocket, and the system has too few ports to send
+ * more.
+ */
 const NOT_JSON_CHANCE = 0.03
-/** More than one connection may have. */
+/** Exceeds the subscription limit of one connection. */
 const SUBSCRIPTIONS_PER_FLOOD = 6_000
 const SUBSCRIBING_AT_ONCE = 100
 const BOMBS_AT_ONCE = 4
@@ -47,7 +53,7 @@ export async function overHttp(
       } catch (thrown) {
         if (connection === current) connection = openRaw(port)
         if (thrown instanceof LastAnswered && attempt < ATTEMPTS_MAX) await ask(request, attempt + 1)
-        else violations.push(`no answer (${messageOf(thrown)}): ${startOf(request.body)}`)
+        else violations.push(`no response (${messageOf(thrown)}): ${startOf(request.body)}`)
       }
     }
     await inParallel(PIPELINE, async () => {
@@ -57,7 +63,10 @@ export async function overHttp(
   })
 }
 
-/** One message at a time on each WebSocket, because a malformed message has no id to find its answer by. */
+/**
+ * Sends one message at a time on each WebSocket, because a malformed message has no id to match its response
+ * by.
+ */
 export async function overSockets(
   requests: number,
   { url, prng, calls, violations, count }: Siege,
@@ -77,7 +86,7 @@ export async function overSockets(
       }
       const answer = await asking.ask(request.body)
       if (typeof answer === 'string') count(outcomeOf(answer))
-      else violations.push(`no answer (closed with ${answer}): ${startOf(request.body)}`)
+      else violations.push(`no response (closed with ${answer}): ${startOf(request.body)}`)
       if (typeof answer === 'string' && !answer.includes('"code":-32700')) continue
       asking.close()
       asking = await open()
@@ -86,7 +95,7 @@ export async function overSockets(
   })
 }
 
-/** Each connection subscribes beyond its limit, and vanishes without a word. */
+/** Subscribes beyond the limit on each connection, then drops the connection without a closing handshake. */
 export async function subscriptions(
   requests: number,
   { url, calls, violations, count }: Siege,
@@ -100,14 +109,14 @@ export async function subscriptions(
         const answer = await socket.ask(textOf(calls.subscription()))
         if (typeof answer === 'string') count(`subscription_${outcomeOf(answer)}`)
         else if (answer !== TRY_AGAIN_LATER)
-          violations.push(`a flood of subscriptions was closed with ${answer}`)
+          violations.push(`a subscription flood was closed with code ${answer}`)
       }
     })
     socket.close()
   }
 }
 
-/** Over HTTP and a WebSocket in turns. */
+/** Sends resource-exhaustion calls, alternating between HTTP and a WebSocket. */
 export async function bombs(requests: number, { url, calls, violations, count }: Siege): Promise<void> {
   const byHttp = async (text: string): Promise<string> => {
     const connection = await openRaw(Number(new URL(url).port))
@@ -131,7 +140,7 @@ export async function bombs(requests: number, { url, calls, violations, count }:
       const text = textOf(calls.bomb())
       await (left % 2 === 0 ? byHttp : bySocket)(text).then(
         (answer) => count(`bomb_${outcomeOf(answer)}`),
-        (thrown) => violations.push(`no valid answer (${messageOf(thrown)}): ${text}`),
+        (thrown) => violations.push(`no valid response (${messageOf(thrown)}): ${text}`),
       )
     }
   })
@@ -142,13 +151,13 @@ export async function mutatedHeads(heads: number, { url, prng, violations, count
   await inParallel(CONNECTIONS, async () => {
     for (; left-- > 0; count('heads')) {
       const status = await sendMutatedHead(Number(new URL(url).port), prng.unit)
-      if (status < 0) violations.push('an answer that does not begin like HTTP')
-      if (status === 500) violations.push('a head was answered with 500')
+      if (status < 0) violations.push('a response does not start with an HTTP status line')
+      if (status === 500) violations.push('a mutated request head got HTTP 500')
     }
   })
 }
 
-/** For the counts, which show that the requests are not all refused at the door. */
+/** Classifies a response for the counts, which show that not all requests are rejected up front. */
 function outcomeOf(answer: string): string {
   const [found, code] = /"result"|"error":\{"code":(-?\d+)/.exec(answer) ?? []
   if (found === undefined) return 'other'

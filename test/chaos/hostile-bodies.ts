@@ -15,7 +15,11 @@ export interface HostileRequest {
   readonly maySayNothing: boolean
 }
 
-/** @param random returns numbers from 0 to 1 */
+/**
+ * Creates a generator of hostile requests.
+ *
+ * @param random returns numbers from 0 to 1
+ */
 export function createHostile(random: () => number, anyCall: () => HostileCall): () => HostileRequest {
   const upTo = (n: number): number => Math.floor(random() * n)
   const oneOf = <T>(list: readonly T[]): T => list[upTo(list.length)] as T
@@ -132,11 +136,11 @@ function natureOf(body: Uint8Array): Pick<HostileRequest, 'isJson' | 'maySayNoth
     const hasNoId = (call: unknown): boolean => typeof call === 'object' && call !== null && !('id' in call)
     return { isJson: true, maySayNothing: calls.length > 0 && calls.every(hasNoId) }
   } catch {
-    return { isJson: false, maySayNothing: body.every((byte) => WHITE_SPACE.includes(byte)) } // as geth: HTTP 200 and no body
+    return { isJson: false, maySayNothing: body.every((byte) => WHITE_SPACE.includes(byte)) } // like geth: HTTP 200 with an empty body
   }
 }
 
-/** Describes why an answer is not valid JSON-RPC; undefined if it is valid. */
+/** Validates a JSON-RPC response. Returns what is wrong with it, or undefined if it is valid. */
 export function wrongAnswer(
   status: number,
   contentType: string,
@@ -146,7 +150,7 @@ export function wrongAnswer(
   if (![200, 400, 413, 415, 503].includes(status)) return `status ${status}`
   if (!contentType.startsWith('application/json'))
     return status === 413 || status === 415 || body === '' ? undefined : 'no JSON'
-  if (body === '') return maySayNothing ? undefined : 'an empty answer'
+  if (body === '') return maySayNothing ? undefined : 'an empty response'
   let parsed: unknown
   try {
     parsed = JSON.parse(body)
@@ -164,7 +168,7 @@ export function wrongAnswer(
 
 function wrongItem(item: unknown): string | undefined {
   if (typeof item !== 'object' || item === null || Array.isArray(item))
-    return 'an answer that is not an object'
+    return 'a response that is not an object'
   const { jsonrpc, id, result, error } = item as Record<string, unknown>
   if (jsonrpc !== '2.0') return 'not version 2.0'
   // true and false are valid too, because geth returns them.

@@ -1,6 +1,6 @@
 /**
- * Calls for the hostile run, made from the table of methods: a new method is attacked without a change here. Their
- * parameters have the right types and extreme values, so they get past the decoders.
+ * Generates calls for the `hostile` chaos scenario from the method table, so a new method is attacked without
+ * a change here. Parameters have valid types and extreme values, which gets them past the decoders.
  */
 import type { Prng } from '#lib/prng.ts'
 import { METHODS } from '#rpc/method-table.ts'
@@ -13,9 +13,9 @@ export interface HostileCall {
 }
 
 export interface HostileCalls {
-  /** Of any method, and cheap to answer. */
+  /** Returns a cheap call of a random method. */
   any(): HostileCall
-  /** Runs code that takes all the gas, memory or room for an answer that it can get. */
+  /** Returns a call whose code consumes as much gas, memory or response size as it can. */
   bomb(): HostileCall
   subscription(): HostileCall
 }
@@ -47,10 +47,14 @@ const RUNNING_CODE = SIGNATURES.filter(({ params }) =>
   params.some(({ name }) => ['call', 'calls', 'simulation'].includes(name)),
 )
 
-/** Values by the name of a parameter, or else by its type. */
+/** Value generators, looked up by parameter name and then by type. */
 type Makers = Partial<Record<string, () => unknown>>
 
-/** @param hashes of blocks and transactions that exist */
+/**
+ * Creates the call generator.
+ *
+ * @param hashes hashes of existing blocks and transactions
+ */
 export function createHostileCalls(prng: Prng, hashes: readonly string[]): HostileCalls {
   const { pick } = prng
   const some = (make: () => unknown): unknown[] =>
@@ -118,8 +122,9 @@ export function createHostileCalls(prng: Prng, hashes: readonly string[]): Hosti
 }
 
 /**
- * Creation code that deploys a contract, calls it with all gas, and reverts with its output if there is any. It needs
- * no override, so it fits each method that takes a call.
+ * Returns creation code that deploys a contract, calls it with all gas, and reverts with its output if there
+ * is any. It needs no state override, so it works with every method that takes a call.
+ *
  * @param code at most 24 bytes
  */
 function deployAndCall(code: string): string {

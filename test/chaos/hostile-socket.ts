@@ -1,21 +1,24 @@
-/** A WebSocket of an attacker. It judges each message that it gets. */
+/** An attacker's WebSocket client, which validates every message that it receives. */
 import { once } from 'node:events'
 import { scaled } from '#test/support/wait.ts'
 import { WebSocket } from 'ws'
 import { wrongAnswer } from './hostile-bodies.ts'
 
 export interface HostileSocket {
-  /** Resolves with the next answer, whichever message it belongs to; with the code if the connection ends first. */
+  /**
+   * Sends a message and resolves with the next response, whichever message that belongs to, or with the close
+   * code if the connection closes first.
+   */
   ask(message: Uint8Array | string): Promise<string | number>
-  /** For a message that may get no answer. */
+  /** Sends a message that may get no response. */
   send(message: Uint8Array): void
   isOpen(): boolean
   close(): void
 }
 
-/** Far above any limit of the server. Then the connection is ended, with code 1006. */
+/** Far above any timeout of the server. When it expires, the connection is terminated with code 1006. */
 const ANSWER_MS_MAX = scaled(150_000)
-/** On a busy machine the handshake may come too late for the server. */
+/** On a busy machine the handshake may exceed the server's timeout, so connecting is retried. */
 const CONNECTS_MAX = 3
 const NOTIFICATION = /^\{"jsonrpc":"2\.0","method":"\w+","params":\{"subscription":"0x[^]*\}\}$/
 

@@ -1,7 +1,8 @@
 /**
- * Sends a million hostile requests over HTTP and WebSockets to a replica and a gateway: malformed ones, extreme
- * parameters for each method, bombs, floods of subscriptions, and mutated HTTP heads besides. No process or thread
- * dies, memory is bounded, every answer is valid JSON-RPC, and another client's light reads go on.
+ * Chaos scenario: sends a million hostile requests over HTTP and WebSockets to a replica and a gateway. They
+ * include malformed bodies, extreme parameters for every method, resource-exhaustion calls ("bombs"),
+ * subscription floods and mutated HTTP request heads. No process or thread may die, memory must stay bounded,
+ * every response must be valid JSON-RPC, and another caller's light reads must keep working.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,7 +20,10 @@ import { bombs, mutatedHeads, overHttp, overSockets, type Siege, subscriptions }
 import { createHostileCalls } from './hostile-calls.ts'
 import { anonymousBytes } from './rig.ts'
 
-/** They run at the same time. A bomb costs as much as thousands of the others. */
+/**
+ * Each attack's share of the requests. The attacks run concurrently; one bomb costs as much as thousands of
+ * other requests.
+ */
 const SHARES = [
   [overHttp, 0.45],
   [overSockets, 0.45],
@@ -27,14 +31,15 @@ const SHARES = [
   [bombs, 0.0003],
 ] as const
 const ROUNDS = 8
-/** Violations that are printed after a round. */
+/** Maximum number of violations printed after a round. */
 const SAID_MAX = 5
 const MIB = 1024 * 1024
 const PEAK_BYTES_MAX = 1_024 * MIB
 /**
- * Allowed growth of each part of a process's memory, from the first half of the rounds to the last two. Objects
- * include filters, which are kept for ten minutes. A thread lets its EVMs grow by 128 MiB before it drops them
- * (io/node/memory/idle-release.ts). The sum is not judged, because V8's spare pages come and go, 110 MiB a thread.
+ * Allowed growth of each category of memory, from the first half of the rounds to the last two. Objects
+ * include filters, which are kept for ten minutes. A thread lets its EVMs grow by 128 MiB before it drops
+ * them (io/node/memory/idle-release.ts). The total is not checked, because V8's spare pages fluctuate by 110
+ * MiB per thread.
  */
 const GROWTH_BYTES_MAX = { objects: 64 * MIB, EVMs: 128 * MIB, malloc: 64 * MIB }
 type Part = keyof typeof GROWTH_BYTES_MAX
@@ -45,7 +50,7 @@ const SETTLE_MS = 1_000
 const TRIMMED_MS = 6_000
 const BLOCK_PAUSE_MS = 6_000
 const READ_EVERY_MS = 250
-/** Libraries try about as often. */
+/** Client libraries retry about this many times. */
 const READ_ATTEMPTS_MAX = 4
 
 interface Target {
@@ -53,7 +58,7 @@ interface Target {
   readonly url: string
   readonly process: DroverProcess
   peakBytes: number
-  /** Its memory after each round and a collection of garbage, in bytes. */
+  /** Memory in bytes after each round, measured after a garbage collection. */
   readonly settled: Record<Part | 'all', number>[]
 }
 
@@ -101,22 +106,25 @@ export const fire: Fire = {
       await chain.grow()
       await chain.served()
     } catch (thrown) {
-      violations.unshift(`the run broke off: ${messageOf(thrown)}`)
+      violations.unshift(`the run was aborted: ${messageOf(thrown)}`)
     }
     clearInterval(watch)
     const processes = [master, ...targets.map(({ process }) => process)]
     violations.unshift(...processes.flatMap(failuresOf), ...targets.flatMap(excessOf))
-    const peaks = targets.map(({ name, peakBytes }) => `the ${name} took at most ${mib(peakBytes)}`)
+    const peaks = targets.map(({ name, peakBytes }) => `the ${name} peaked at ${mib(peakBytes)}`)
     const sent = ['http', 'sockets', 'subscriptions', 'bombs'].reduce(
       (sum, name) => sum + (counts[name] ?? 0),
       0,
     )
-    const verdict = `${sent} requests and ${counts['heads']} heads beside ${counts['light_reads']} light reads; ${peaks.join(', ')}`
+    const verdict = `${sent} requests and ${counts['heads']} request heads alongside ${counts['light_reads']} light reads; ${peaks.join(', ')}`
     return { verdict, violations, counts }
   },
 }
 
-/** The processes that `start` starts obey `collect`. */
+/**
+ * Runs `start` with collect-on-signal.ts preloaded into the processes that it spawns, so that `collect` works
+ * on them.
+ */
 async function collecting<T>(start: () => Promise<T>): Promise<T> {
   process.env['NODE_OPTIONS'] = `--expose-gc --import=${join(import.meta.dirname, 'collect-on-signal.ts')}`
   try {
@@ -126,7 +134,7 @@ async function collecting<T>(start: () => Promise<T>): Promise<T> {
   }
 }
 
-/** @returns the bytes that the process holds after a collection */
+/** Triggers a garbage collection in the process, and returns the bytes that it holds afterwards. */
 async function collect(target: DroverProcess, round: number): Promise<Target['settled'][number]> {
   await sleep(SETTLE_MS)
   process.kill(target.pid as number, 'SIGURG')
@@ -138,8 +146,9 @@ async function collect(target: DroverProcess, round: number): Promise<Target['se
 }
 
 /**
- * The used pages of glibc's arenas. The first is the heap. Each other one begins at a multiple of its size, and its
- * unused rest is the next mapping. The memory of an EVM can begin at such an address too, but it reserves 8 GiB.
+ * Returns the bytes in use in glibc's malloc arenas. The first arena is the heap. Every other one is aligned
+ * to its size, and its unused remainder is the next mapping. An EVM's memory can have the same alignment, but
+ * it reserves 8 GiB.
  */
 function arenaBytes(pid: number | undefined): number {
   const smaps = readFileSync(`/proc/${pid}/smaps`, 'utf8')
@@ -153,7 +162,7 @@ function arenaBytes(pid: number | undefined): number {
     .reduce((sum, { bytes }) => sum + bytes, 0)
 }
 
-/** Of the newest block and its transactions. */
+/** Returns the hashes of the newest block and its transactions. */
 function hashesOf({ blocks }: TokenChain): readonly string[] {
   return blocks
     .slice(-1)
@@ -163,7 +172,7 @@ function hashesOf({ blocks }: TokenChain): readonly string[] {
     ])
 }
 
-/** While the attacks run, the chain grows and another client reads a balance. */
+/** Keeps the chain growing and another caller reading a balance while the attacks run. */
 async function liveThrough(
   attacks: Promise<unknown>,
   chain: TokenChain,
@@ -181,7 +190,7 @@ async function liveThrough(
     }
   }
   const grow = async (): Promise<void> => {
-    // On a busy machine a call to geth may time out. The next block takes its place.
+    // On a busy machine a call to geth may time out. The next block then replaces this one.
     for (; !isOver; await sleep(BLOCK_PAUSE_MS))
       count(
         await chain.grow().then(
@@ -194,7 +203,7 @@ async function liveThrough(
 }
 
 function excessOf({ name, peakBytes, settled }: Target): readonly string[] {
-  if (peakBytes > PEAK_BYTES_MAX) return [`the ${name} took ${mib(peakBytes)}`]
+  if (peakBytes > PEAK_BYTES_MAX) return [`the ${name} used ${mib(peakBytes)}`]
   return PARTS.flatMap((part) => {
     const bytes = settled.map((round) => round[part])
     const growthBytes = Math.min(...bytes.slice(-2)) - Math.max(...bytes.slice(0, ROUNDS / 2))
@@ -205,7 +214,7 @@ function excessOf({ name, peakBytes, settled }: Target): readonly string[] {
 }
 
 function failuresOf({ args: [name], isRunning, log }: DroverProcess): readonly string[] {
-  if (!isRunning) return [`the ${name} ended:\n${log.slice(-1_000)}`]
+  if (!isRunning) return [`the ${name} exited:\n${log.slice(-1_000)}`]
   const lines = log.match(/(?:a request|a call|thread).{0,20} (?:failed|ended).*/g) ?? []
   return [...new Set(lines)].map((line) => `the ${name} logged: ${line.slice(0, 400)}`)
 }

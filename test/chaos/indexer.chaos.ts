@@ -1,7 +1,7 @@
 /**
- * Two copies of ponder, a real indexer, follow one chain: one at geth and one at a gateway. They read its history,
- * and then go through reorganisations of depth 1 to 5 while a replica is killed every 20 seconds. After each
- * reorganisation their balances must be those of the token. At the end their tables must be equal.
+ * Chaos scenario: two instances of ponder, a real indexer, follow one chain, one through geth and one through
+ * a gateway. They index its history, then follow reorgs of depth 1 to 5 while a replica is killed every 20
+ * seconds. After each reorg their balances must match the token's, and at the end their tables must be equal.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -19,7 +19,7 @@ import { LIBRARIES, needs } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Fire, FireOptions } from './chaos.ts'
 
-/** ponder reads all but the last 30 blocks in its other way, by ranges. */
+/** ponder reads all but the last 30 blocks with its historical sync, which queries ranges. */
 const HISTORY_BLOCKS = 40
 const DEPTH_MAX = 5
 const KILL_EVERY_MS = 20_000
@@ -34,7 +34,7 @@ interface Indexer extends AsyncDisposable {
 
 export const fire: Fire = {
   name: 'indexer',
-  summary: 'ponder at a gateway and at geth, through reorganisations and killed replicas (--reorgs N)',
+  summary: 'ponder indexes through a gateway and through geth, under reorgs and replica kills (--reorgs N)',
   flags: ['reorgs'],
   checkFlags: parseFlags,
   missing: () => needs('geth', 'libraries').skip,
@@ -52,7 +52,7 @@ export const fire: Fire = {
     )
     const followed = () => follow(chain, [theirs, ours])
     await followed()
-    say('both have read the history')
+    say('both indexers have synced the history')
     const violations: string[] = []
     const over = new AbortController()
     const reorganise = async (): Promise<void> => {
@@ -61,7 +61,7 @@ export const fire: Fire = {
         await followed()
         await chain.reorg(1 + (i % DEPTH_MAX))
         await followed()
-        say(`both have followed a reorganisation of depth ${1 + (i % DEPTH_MAX)}`)
+        say(`both indexers have followed a reorg of depth ${1 + (i % DEPTH_MAX)}`)
       }
     }
     const [kills] = await Promise.all([
@@ -77,12 +77,15 @@ export const fire: Fire = {
     for (const [i, row] of got.entries())
       if (!isDeepStrictEqual(row, wanted[i]))
         violations.push(`${JSON.stringify(row)}, not ${JSON.stringify(wanted[i])}`)
-    const verdict = `${rows} rows compared after ${reorgs} reorganisations and ${kills} killed replicas`
+    const verdict = `${rows} rows compared after ${reorgs} reorgs and ${kills} replica kills`
     return { verdict, violations, counts: { rows, reorgs, kills } }
   },
 }
 
-/** Waits until the indexers have the token's balances. The chain goes on, because ponder catches up only at a new head. */
+/**
+ * Waits until the indexers have the token's balances. It keeps adding blocks, because ponder only catches up
+ * on a new head.
+ */
 async function follow(chain: TokenChain, indexers: readonly Indexer[]): Promise<void> {
   for (let probe = 1; ; probe++) {
     await sleep(PROBE_EVERY_MS)
@@ -94,7 +97,7 @@ async function follow(chain: TokenChain, indexers: readonly Indexer[]): Promise<
   }
 }
 
-/** In turns. @returns how many */
+/** Kills the replicas in turn, and returns the number of kills. */
 async function killReplicas(
   { cluster: { replicas }, served }: TokenChain,
   signal: AbortSignal,
@@ -110,7 +113,10 @@ async function killReplicas(
   return kills
 }
 
-/** In the form of the indexer's table. Each mint has another amount, so no two branches have the same balances. */
+/**
+ * Returns the token balances in the format of the indexer's table. Each mint has a different amount, so no
+ * two branches have the same balances.
+ */
 async function holdersOf({ geth }: TokenChain): Promise<string> {
   const rows = HOLDERS.map(async (id) => {
     const balance = await geth.rpc(
@@ -137,7 +143,7 @@ async function startIndexer(http: string, webSocket: string, say: (line: string)
     'node_modules/.bin/ponder',
     'start',
     '--schema',
-    'fire',
+    'chaos',
     '--hostname',
     '127.0.0.1',
     '--port',

@@ -1,6 +1,6 @@
 /**
- * Preloaded into a process with `--import`. It moves Date forward by the milliseconds in a file. The
- * monotonic clock, which Drover uses to measure time, does not change: no system lets it jump.
+ * Preload script (`--import`) that simulates wall-clock jumps: it offsets `Date` by the milliseconds in a
+ * file. The monotonic clock, which Drover uses to measure time, is unchanged, because no system lets it jump.
  */
 import { readFileSync } from 'node:fs'
 

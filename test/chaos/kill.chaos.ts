@@ -1,7 +1,7 @@
 /**
- * Sends SIGKILL to each process at random moments under load, also to the client. The cluster recovers by
- * itself each time. At the end every block is on the feed once, and each table of the replicas equals that of
- * a replica built from scratch.
+ * Chaos scenario: sends SIGKILL to each process, including the execution client, at random moments under
+ * load. The cluster must recover by itself each time. At the end every block must be on the feed exactly
+ * once, and each table of the replicas must equal that of a replica built from scratch.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
@@ -21,7 +21,7 @@ const PAUSE_MS_MAX = 600
 export const fire: Fire = {
   name: 'kill',
   summary:
-    'SIGKILL of replica, master, gateway, feed host and client at random moments under load (--times N each)',
+    'SIGKILL of replica, master, gateway, feed host and execution client at random moments under load (--times N each)',
   flags: ['times'],
   checkFlags: parseFlags,
   missing: () => (anvilPath() === undefined ? 'anvil has no package for this platform' : undefined),
@@ -71,10 +71,10 @@ async function judge(
   await attempt(violations, 'the feed', () => eachBlockOnce(rig.cluster))
   await attempt(violations, 'a store from scratch', () => likeFromScratch(rig.cluster, rig.genesisFile))
   const answers = hammers.reduce((sum, hammer) => sum + hammer.answers, 0)
-  if (answers < 100) violations.push(`only ${answers} answers: the load was too small`)
+  if (answers < 100) violations.push(`only ${answers} responses: the load was too low`)
   const blocks = Math.max(...hammers.map(({ highest }) => highest))
   return {
-    verdict: `${kills} kills under load over ${blocks} blocks; nothing lost, nothing twice, stores as from scratch`,
+    verdict: `${kills} kills under load over ${blocks} blocks; nothing lost or duplicated, stores equal a fresh one`,
     violations,
     counts: { kills, blocks, answers },
   }
@@ -86,8 +86,9 @@ async function killed(process: DroverProcess): Promise<void> {
 }
 
 /**
- * anvil keeps its chain only in memory. So no block may come between the dump of its state and the kill; the
- * new process loads the dump. The master sleeps until then, or it would follow the empty anvil back to block 0.
+ * Kills and restarts anvil. It keeps its chain only in memory, so no block may be mined between the state
+ * dump and the kill; the new process loads the dump. The master is paused until then, or it would follow the
+ * empty anvil back to block 0.
  */
 async function restarted({ anvil, miner, cluster: { master } }: Rig): Promise<void> {
   await miner.stop()

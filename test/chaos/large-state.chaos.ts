@@ -1,6 +1,7 @@
 /**
- * A replica whose state is five times as large as the memory of its control group. The state is a real geth's, with
- * made-up slots between the real ones, so answers can be compared. Full blocks come while slots are read.
+ * Chaos scenario: a replica whose state is five times the memory limit of its cgroup. The state comes from a
+ * real geth and is padded with synthetic slots between the real ones, so responses can still be compared.
+ * Full blocks arrive while slots are read.
  */
 import { execFileSync } from 'node:child_process'
 import { readFileSync, renameSync, rmSync } from 'node:fs'
@@ -24,14 +25,14 @@ const MEMORY_BYTES = 512 << 20
 const ACCOUNTS = 100_000
 const SLOTS = 3 * ACCOUNTS
 const BLOCK_TIME_MS = 12_000
-/** As long as an address. */
+/** A slot value of the length of an address. */
 const VALUE = new Uint8Array(20).fill(1)
 const SLOT_BYTES = 58
 const BATCH = 100
 
 export const fire: Fire = {
   name: 'large-state',
-  summary: 'a replica with a state of five times its memory applies full blocks and answers from the disk',
+  summary: 'a replica with a state of five times its memory applies full blocks and serves reads from disk',
   flags: [],
   missing: () => needs('geth').skip ?? groupsMissing(),
   async run({ quick, say }) {
@@ -75,8 +76,8 @@ export const fire: Fire = {
     }
     const checks = {
       'the state is too small': counts.storeToMemory < 5,
-      'a slot took more than one page from the disk': !quick && counts.pagesPerSlot > 1.1,
-      'a slot was wrong': counts.wrong > 0,
+      'a slot read took more than one page from disk': !quick && counts.pagesPerSlot > 1.1,
+      'a slot read returned a wrong value': counts.wrong > 0,
       'the kernel killed the replica': counts.kills > 0,
     }
     const violations = Object.entries(checks).flatMap(([what, isSo]) => (isSo ? what : []))
@@ -84,7 +85,10 @@ export const fire: Fire = {
   },
 }
 
-/** Gives each slot `times` neighbours, and drops the copy from the system's cache. Returns the number of slots. */
+/**
+ * Adds `times` synthetic neighbours to each slot, and evicts the store from the page cache. Returns the
+ * number of slots.
+ */
 async function inflate(path: string, times: number): Promise<number> {
   const small = openLmdb({ path, mode: 'reader', durable: true })
   const large = openLmdb({ path: `${path}.large`, mode: 'writer', durable: true })
@@ -109,7 +113,7 @@ async function inflate(path: string, times: number): Promise<number> {
   return slots
 }
 
-/** Their hashes follow right behind that of the entry. */
+/** Returns the entry with its synthetic neighbours, whose hashes directly follow its own. */
 function withNeighbours(entry: Entry, times: number): Entry[] {
   const all = [entry]
   for (let { slot } = entry; all.length <= times; )
@@ -117,7 +121,10 @@ function withNeighbours(entry: Entry, times: number): Entry[] {
   return all
 }
 
-/** Milliseconds from the block's announcement to the client until the replica serves it. */
+/**
+ * Adds a block, and returns the milliseconds from its announcement to the execution client until the replica
+ * serves it.
+ */
 async function serveBlock({ network }: LivingRig, { url }: PoolMember): Promise<number> {
   await network.block()
   const startMs = performance.now()
@@ -127,7 +134,10 @@ async function serveBlock({ network }: LivingRig, { url }: PoolMember): Promise<
   return Math.round(performance.now() - startMs)
 }
 
-/** Reads a tenth of the keepers' slots in random order. No slot is read in two rounds, so none comes from a cache. */
+/**
+ * Reads a tenth of the storage contracts' slots in random order. No slot is read in two rounds, so none comes
+ * from a cache.
+ */
 async function readSlots({ world, twin }: LivingRig, { url, process }: PoolMember, round: number) {
   const prng = createPrng(round)
   const calls = Array.from({ length: (world.keepers * world.slotsEach) / 10 }, (_, i) => {

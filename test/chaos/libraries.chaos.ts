@@ -1,6 +1,7 @@
 /**
- * viem, ethers, web3.js, web3.py and `cast` each read, send a transaction and wait for it, over HTTP and over a
- * WebSocket. Their results at a gateway must equal those at the geth that the cluster follows.
+ * Chaos scenario: client library compatibility. viem, ethers, web3.js, web3.py and `cast` each read, send a
+ * transaction and wait for it, over HTTP and over a WebSocket. Their results through a gateway must equal
+ * those from the geth that the cluster follows.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
@@ -22,7 +23,7 @@ const BLOCKS_PER_SEND_MAX = 100
 
 export const fire: Fire = {
   name: 'libraries',
-  summary: 'viem, ethers, web3.js, web3.py and cast at a gateway and at geth',
+  summary: 'viem, ethers, web3.js, web3.py and cast must get the same results from a gateway as from geth',
   flags: [],
   missing: () => needs('geth', 'libraries').skip,
   async run({ say }) {
@@ -65,14 +66,14 @@ export const fire: Fire = {
     for (const [name, user] of USERS)
       await compare(`${name} sends`, (url) => mineUntil(user.send(task(url, senders.pop())), chain))
     return {
-      verdict: `${equal} results of ${USERS.length} libraries equal those at geth`,
+      verdict: `${equal} results of ${USERS.length} libraries match geth`,
       violations,
       counts: { equal },
     }
   },
 }
 
-/** Puts the transactions of geth's pool into blocks. */
+/** Mines the transactions in geth's pool until `sent` settles. */
 async function mineUntil(sent: Promise<Results>, { geth, grow, served }: TokenChain): Promise<Results> {
   for (let i = 0; i < BLOCKS_PER_SEND_MAX; i++) {
     const results = await Promise.race([sent, sleep(BLOCK_PAUSE_MS)])

@@ -1,7 +1,9 @@
 /**
- * Three gateways with one head stand before three replicas. Replicas are killed and paused under load, and no request
- * may fail. Then a gateway is killed while it sends a block to its third of a crowd of WebSockets. The chain grows and is
- * reorganised before these clients resume elsewhere. Each client and each filter must end with exactly the logs of geth.
+ * Chaos scenario: replica and gateway failover, with a group of three gateways in front of three replicas.
+ *
+ * First, replicas are killed and paused under load, and no request may fail. Then a gateway is killed while
+ * it sends a block to its third of the WebSocket subscribers. The chain grows and reorgs before they resume
+ * on another gateway. Every subscriber and every filter must end up with exactly geth's logs.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
@@ -43,9 +45,9 @@ interface Rig {
 }
 
 export const fire: Fire = {
-  name: 'losses',
+  name: 'failover',
   summary:
-    'replicas are killed under load, and one of three gateways under WebSockets (--kills N, --clients N)',
+    'replicas are killed under load, then one of three gateways with WebSocket subscribers (--kills N, --clients N)',
   flags: ['kills', 'clients'],
   checkFlags: parseFlags,
   missing: () => needs('geth').skip,
@@ -61,7 +63,7 @@ export const fire: Fire = {
     const load = await loseReplicas(kills, rig)
     const crowd = await loseGateway(clients, rig)
     return {
-      verdict: `${kills} replicas killed and ${kills} paused: ${load.failed} of ${load.requests} requests failed; of ${clients} WebSockets ${crowd.resumed} resumed in ${crowd.resumeMs} ms, ${crowd.wrong} have a gap or a repeat`,
+      verdict: `${kills} replicas killed and ${kills} paused: ${load.failed} of ${load.requests} requests failed; of ${clients} WebSockets ${crowd.resumed} resumed in ${crowd.resumeMs} ms, ${crowd.wrong} have a gap or a duplicate`,
       violations: rig.violations,
       counts: { kills, clients, ...load, ...crowd },
     }
@@ -128,9 +130,9 @@ async function loseGateway(clients: number, { chain, gateways, violations, say }
   await servedAt(others)
   await chain.reorg(1)
   await servedAt(others)
-  const skipped = chain.blocks.at(-2)?.hash // never a head
+  const skipped = chain.blocks.at(-2)?.hash // this block never was the head
   say(
-    `killed when ${orphans.filter((one) => one.read().logs.length === 4).length} of its ${orphans.length} clients had all of the block`,
+    `killed when ${orphans.filter((one) => one.read().logs.length === 4).length} of its ${orphans.length} subscribers had received the whole block`,
   )
   const startMs = performance.now()
   await Promise.all([joinAll(orphans, others, sockets), chain.grow()])
@@ -147,19 +149,21 @@ async function loseGateway(clients: number, { chain, gateways, violations, say }
     .filter((hash) => hash !== skipped)
   const isExact = (one: Follower): boolean =>
     kept(one.read().logs) === logs && one.heads.filter((hash) => heads.includes(hash)).join() === heads.join()
-  await waitFor('all events at each client', WAIT_MS, () => crowd.every(isExact) || undefined).catch(
+  await waitFor('all events at each subscriber', WAIT_MS, () => crowd.every(isExact) || undefined).catch(
     (thrown) => say(messageOf(thrown)),
   )
   const wrong = crowd.filter((one) => !isExact(one))
-  violations.push(...wrong.map((one) => `a client has the heads ${one.heads} and the logs ${kept(one.logs)}`))
+  violations.push(
+    ...wrong.map((one) => `a subscriber received the heads ${one.heads} and the logs ${kept(one.logs)}`),
+  )
   for (const [i, later] of (await poll(others[0].url)).entries())
     if (kept([...(polled[i] ?? []), ...later]) !== logs)
-      violations.push(`filter ${i} has other logs than geth`)
+      violations.push(`the logs of filter ${i} differ from geth's`)
   for (const { client } of crowd) client?.socket.destroy()
   return { resumed: orphans.length, resumeMs, wrong: wrong.length, filters: FILTERS }
 }
 
-/** In turns at these gateways. A refused client tries again. */
+/** Connects the subscribers to these gateways round-robin. A rejected subscriber retries. */
 async function joinAll(crowd: readonly Follower[], gateways: readonly Gateway[], sockets: RawSubscribers) {
   const rest = crowd.entries()
   const lane = async (): Promise<void> => {
@@ -182,7 +186,10 @@ interface Log {
   readonly removed: boolean
 }
 
-/** The logs that a reader keeps, as a text. A repeat stays in it, and so does the removal of an unknown log. */
+/**
+ * Renders the logs that a subscriber keeps after applying removals. Duplicates and removals of unknown logs
+ * stay in the text.
+ */
 function kept(logs: readonly Log[]): string {
   const names: string[] = []
   for (const { blockHash, logIndex, removed } of logs) {
@@ -193,7 +200,7 @@ function kept(logs: readonly Log[]): string {
   return names.join()
 }
 
-/** One user, over all its connections. */
+/** One subscriber, across all its connections. */
 class Follower {
   client: Client | undefined
   readonly heads: string[] = []

@@ -1,9 +1,12 @@
 /**
- * Two masters on two geth nodes, a feed on Kafka and four replicas. Masters, clients and brokers suffer
- * random SIGKILL, SIGSTOP and restarts. Of three brokers, the partition's leader is hit as often as the two
- * others together. Clients are also late, silent or wiped, and the chain is reorganised. No block is missing,
- * no replica's head goes back, and every frame is published once. Each table of the stores equals that of a
- * store built alone. A seed determines all faults.
+ * Chaos scenario: master failover, with two masters on two geth nodes, a Kafka feed and four replicas.
+ *
+ * Masters, execution clients and brokers get random SIGKILLs, SIGSTOPs and restarts. With three brokers, the
+ * partition leader is hit as often as the other two together. Execution clients are also delayed, stalled or
+ * wiped, and the chain reorgs. A seed determines all faults.
+ *
+ * No block may be missing, no replica's head may move backwards, and every frame is published once. Each
+ * table of the stores must equal that of a store built from scratch.
  */
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -31,9 +34,9 @@ const GATEWAY_EVERY_MS = 10
 const REPLICA_EVERY_MS = 50
 const HAMMER_EVERY_MS = 100
 const BACK_MS = 90_000
-/** On a quiet machine a block takes a quarter of this. */
+/** On an idle machine, importing a block takes a quarter of this. */
 const IMPORT_MS_PER_BLOCK = 100
-/** Blocks that a recovered replica may be behind the chain. */
+/** Maximum number of blocks that a recovered replica may lag behind the chain. */
 const BEHIND_MAX = 2
 /**
  * Maximum share of repeated frame bytes. It is only checked in runs with enough blocks to average out single
@@ -63,7 +66,7 @@ interface Run {
 export const fire: Fire = {
   name: 'masters',
   summary:
-    'random SIGKILL, SIGSTOP and restarts of masters, clients and brokers (--blocks N --seed N --brokers 1|3 --pause-max MS --logs DIR --only faults|broker|leader|reorg)',
+    'random SIGKILL, SIGSTOP and restarts of masters, execution clients and brokers (--blocks N --seed N --brokers 1|3 --pause-max MS --logs DIR --only faults|broker|leader|reorg)',
   flags: ['seed', 'blocks', 'calm', 'pause-max', 'only', 'brokers', 'logs'],
   checkFlags: parseFlags,
   missing: () =>
@@ -103,7 +106,7 @@ export const fire: Fire = {
   },
 }
 
-/** A period without faults, in which every frame must be published once. */
+/** Runs a period without faults, in which every frame must be published once. */
 async function quietTime(run: Run, blocks: number): Promise<void> {
   const { rig, counts } = run
   const log = await rig.cluster.openFeed()
@@ -158,7 +161,7 @@ async function disturb(
     } else {
       reorgs++
       const depth = prng.between(1, REORG_DEPTH_MAX)
-      run.say(`block ${rig.network.chain.length}, round ${round}: reorganisation of depth ${depth}`)
+      run.say(`block ${rig.network.chain.length}, round ${round}: reorg of depth ${depth}`)
       await rig.network.reorg(depth)
     }
     await attempt(run, `after round ${round} (${kind})`, () => returned(run))
@@ -186,12 +189,15 @@ async function withoutLeader(run: Run): Promise<void> {
   await master.start()
 }
 
-/** The rig gives a wiped client the whole chain again, block by block. That time is not Drover's. */
+/**
+ * Waits until an execution client is at the head. The rig re-imports the whole chain into a wiped client
+ * block by block, and that time must not count against Drover.
+ */
 async function imported(client: FedClient, blocks: number): Promise<void> {
-  await waitFor('a client at the head', BACK_MS + blocks * IMPORT_MS_PER_BLOCK, () =>
+  await waitFor('an execution client to reach the head', BACK_MS + blocks * IMPORT_MS_PER_BLOCK, () =>
     client.isUpToDate ? true : undefined,
   ).catch((cause: unknown) => {
-    throw new Error(`a client does not reach the head: ${client.describe()}`, { cause })
+    throw new Error(`an execution client did not reach the head: ${client.describe()}`, { cause })
   })
 }
 
@@ -201,7 +207,7 @@ async function returned({ rig, watches }: Run): Promise<void> {
     if (!process.isRunning) {
       const { ending, log } = process
       await process.start()
-      throw new Error(`${process.args[2]} ended by itself (${ending}): ${log.slice(-1_500)}`)
+      throw new Error(`${process.args[2]} exited unexpectedly (${ending}): ${log.slice(-1_500)}`)
     }
   const wanted = rig.network.chain.length
   await waitFor(`block ${wanted} at ${watches.length} servers`, BACK_MS, () =>
@@ -214,14 +220,14 @@ async function judge(run: Run): Promise<FireReport> {
   const { cluster, network } = rig
   await rig.quiet()
   for (const client of network.clients)
-    await attempt(run, 'a client at the head', () => imported(client, network.chain.length))
+    await attempt(run, 'an execution client at the head', () => imported(client, network.chain.length))
   await attempt(run, 'replicas and client', () => exactReplicas(cluster, rig.reference, rig.accounts))
   await Promise.all([hammer, ...watches].map((one) => one.stop()))
   violations.push(
-    ...network.clients.flatMap(({ refused }) => refused.map((one) => `a client refuses ${one}`)),
+    ...network.clients.flatMap(({ refused }) => refused.map((one) => `an execution client rejected ${one}`)),
   )
   violations.push(...hammer.wrongs, ...watches.flatMap(({ wrongs }) => wrongs))
-  if (hammer.answers === 0) violations.push('no request was answered: there was no load')
+  if (hammer.answers === 0) violations.push('no request succeeded: there was no load')
   await attempt(run, 'the feed', async () => {
     const { frameBytes, wastedBytes, frames, blocks } = await onFeed(cluster, (log) => publishedSince(log, 0))
     const missing = network.chain.filter(({ hash }) => !blocks.has(hash))
@@ -231,13 +237,13 @@ async function judge(run: Run): Promise<FireReport> {
     Object.assign(counts, { frames, repeated_frames: frames - blocks.size, frame_bytes: frameBytes })
     Object.assign(counts, { wasted_bytes: wastedBytes, wasted_percent: Number(percent.toFixed(2)) })
     if (percent >= WASTED_PERCENT_MAX && network.chain.length >= WASTED_JUDGED_BLOCKS_MIN)
-      violations.push(`${percent.toFixed(1)} % of the bytes were repeated`)
+      violations.push(`${percent.toFixed(1)} % of the frame bytes were duplicates`)
   })
-  await attempt(run, 'a store built alone', () => likeFromScratch(cluster, rig.genesisFile))
+  await attempt(run, 'a store built from scratch', () => likeFromScratch(cluster, rig.genesisFile))
   const wipes = network.clients.reduce((sum, client) => sum + client.wipes, 0)
   Object.assign(counts, { wipes, answers: hammer.answers, ...delays.ofDeaths() })
   return {
-    verdict: `${counts['faults']} faults and ${counts['reorgs']} reorgs over ${counts['blocks']} blocks; nothing missing, no head back, ${counts['wasted_percent']} % of the bytes twice`,
+    verdict: `${counts['faults']} faults and ${counts['reorgs']} reorgs over ${counts['blocks']} blocks; nothing missing, no head regression, ${counts['wasted_percent']} % duplicate bytes`,
     violations,
     counts,
   }

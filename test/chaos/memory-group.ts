@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { messageOf } from '#lib/fault.ts'
 
 export interface MemoryGroup {
-  /** A process joins the group by writing its id to this file. */
+  /** Path of `cgroup.procs`. A process joins the cgroup by writing its PID to this file. */
   readonly procs: string
-  /** Number of processes that the kernel killed because the group ran out of memory. */
+  /** Returns the number of processes in the cgroup that were OOM-killed. */
   kills(): number
   highestBytes(): number
   remove(): void
@@ -15,7 +15,7 @@ export interface MemoryGroup {
 const V1 = '/sys/fs/cgroup/memory'
 const V2 = '/sys/fs/cgroup'
 
-/** The reason why this machine allows no memory cgroups; undefined if it does. */
+/** Returns why this machine cannot create memory cgroups, or undefined if it can. */
 export function groupsMissing(): string | undefined {
   try {
     openMemoryGroup('probe', 64 * 1024 * 1024).remove()

@@ -1,7 +1,8 @@
 /**
- * A replica in a memory cgroup of 512 MB and a gateway in one of 256 MB receive ten times the load that they
- * can serve, with large answers. Excess requests are refused with 503 and -32005. The kernel kills no
- * process, and seconds after the load both are back to normal.
+ * Chaos scenario: overload under a memory limit. A replica in a 512 MB cgroup and a gateway in a 256 MB
+ * cgroup receive ten times the load that they can serve, with large responses. Excess requests must be
+ * rejected with HTTP 503 and code -32005. No process may be OOM-killed, and both must be back to normal
+ * within seconds after the load stops.
  */
 import { statfsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -99,15 +100,15 @@ async function flood(
   await flooding.stop()
   const { offered, answered, refused, lost, wrong } = flooding.counts
   const say = (what: string): number => violations.push(`${it.name}: ${what}`)
-  if (!it.process.isRunning) say(`it ended (${it.process.ending}):\n${it.process.log.slice(-1_500)}`)
+  if (!it.process.isRunning) say(`exited (${it.process.ending}):\n${it.process.log.slice(-1_500)}`)
   if (it.group.kills() > 0) say(`the kernel killed ${it.group.kills()} processes`)
-  for (const one of new Set(wrong)) say(`neither a valid answer nor a refusal: ${one}`)
-  if (answered === 0) say('no request was answered')
+  for (const one of new Set(wrong)) say(`neither a valid response nor a rejection: ${one}`)
+  if (answered === 0) say('no request succeeded')
   if (offered < TIMES_OFFERED * answered)
-    say(`the load was too small: ${offered} requests for ${answered} answers`)
+    say(`the load was too low: ${offered} requests for ${answered} responses`)
   const left = performance.now()
   try {
-    await waitFor(`the ${it.name} to be back`, BACK_MS, async () => {
+    await waitFor(`the ${it.name} to recover`, BACK_MS, async () => {
       const { result: number } = await answer(it.url, 'eth_blockNumber', [])
       const page = await (await fetch(`${it.url}/metrics`)).text()
       return number !== undefined && /drover_memory_pressure 0/.test(page) ? true : undefined

@@ -1,7 +1,9 @@
 /**
- * One of two masters fails in each way that leaves its connections open: its client hangs, its process hangs, its network is unplugged, or
- * its client is 20 blocks behind. Users of the gateway notice nothing: forwarded reads are answered by the other master, `pending` is never
- * below `latest`, and every transaction that was accepted ends in a block.
+ * Chaos scenario: one of two masters fails in each way that leaves its connections open. Its execution client
+ * hangs, its process hangs, its network is cut, or its execution client lags 20 blocks behind.
+ *
+ * Users of the gateway must not notice: the other master serves forwarded reads, `pending` is never below
+ * `latest`, and every accepted transaction is included in a block.
  */
 import { existsSync } from 'node:fs'
 import { createServer, connect, type Server, type Socket } from 'node:net'
@@ -25,9 +27,9 @@ const READ_EVERY_MS = 20
 const READY_MS = 90_000
 
 export const fire: Fire = {
-  name: 'one-master',
+  name: 'master-outage',
   summary:
-    'one of two masters hangs, is unplugged or lags, beside forwarded reads and transactions (--seconds N a fault, --transactions N)',
+    'one of two masters hangs, is partitioned or lags, under forwarded reads and transactions (--seconds N per fault, --transactions N)',
   flags: ['seconds', 'transactions'],
   checkFlags: parseFlags,
   missing: () => (existsSync(GETH) ? undefined : 'geth: npm run setup:peers'),
@@ -51,7 +53,7 @@ export const fire: Fire = {
         await rig.whole()
       }
       const lost = await lostOf(rig.cluster.gateway.url, sent)
-      violations.push(...lost.map((hash) => `transaction ${hash} was accepted and is in no block`))
+      violations.push(...lost.map((hash) => `transaction ${hash} was accepted but never included`))
       Object.assign(counts, { sent: sent.length, lost: lost.length, reads: users.reads })
       const verdict = `${sent.length} transactions accepted, ${lost.length} lost; ${users.reads} forwarded reads`
       return { verdict, violations, counts }
@@ -65,7 +67,7 @@ interface Rig {
   readonly network: Network
   readonly cluster: Cluster
   readonly wallets: readonly Wallet[]
-  /** From the gateway to each master. */
+  /** The connections from the gateway to each master. */
   readonly cables: readonly Cable[]
   /** Resolves when both masters serve the head. */
   whole(): Promise<void>
@@ -112,7 +114,7 @@ async function openRig(): Promise<Rig> {
   }
 }
 
-/** Blocks of the transactions that reach the builder from its peers, as on a real network. */
+/** Builds blocks from the transactions that reach the builder through its peers, as on a real network. */
 function poolScenario(wallets: readonly Wallet[]): Scenario {
   const chain: BuiltBlock[] = []
   return {
@@ -123,7 +125,7 @@ function poolScenario(wallets: readonly Wallet[]): Scenario {
       chain.push(block)
       return block
     },
-    reorg: () => Promise.reject(new Error('this chain has no reorganisations')),
+    reorg: () => Promise.reject(new Error('this chain does not support reorgs')),
   }
 }
 
@@ -138,7 +140,10 @@ async function connectAll({ net }: Network): Promise<void> {
   )
 }
 
-/** A network cable between two processes. Unplugged, it carries nothing, and neither end is told. */
+/**
+ * A proxy between two processes that simulates a network cable. While unplugged it forwards nothing, and
+ * neither end sees the connection close.
+ */
 class Cable {
   readonly address: string
   readonly #server: Server
@@ -155,7 +160,7 @@ class Cable {
       ] as const) {
         this.#sockets.add(from)
         from.on('data', (bytes) => to.write(bytes))
-        from.on('error', () => {}) // its close follows
+        from.on('error', () => {}) // a `close` event follows
         from.on('close', () => {
           this.#sockets.delete(from)
           to.destroy()
@@ -186,7 +191,7 @@ interface Fault {
 }
 const FAULTS = 4
 
-/** The masters take turns, so that the one that leads is hit too. */
+/** Returns the faults. They alternate between the masters, so the leader is hit too. */
 function faultsOf({ network, cluster, cables }: Rig): readonly Fault[] {
   const [, m2] = cluster.masters
   const [c1, c2] = network.clients
@@ -217,7 +222,7 @@ class Users {
   #times: number[] = []
   #wrongs: string[] = []
 
-  /** @param sent gets the hash of each accepted transaction */
+  /** @param sent receives the hash of each accepted transaction */
   constructor(url: string, wallets: readonly Wallet[], sent: Hex[]) {
     this.#url = url
     this.#wallets = wallets
@@ -229,7 +234,7 @@ class Users {
     const endMs = performance.now() + 1_000 * seconds
     await Promise.all([this.#read(endMs), this.#send(transactions, (1_000 * seconds) / transactions)])
   }
-  /** In whole milliseconds, of the last time. */
+  /** Returns the p99 latency of the most recent period, in whole milliseconds. */
   percentile99(): number {
     const sorted = this.#times.toSorted((a, b) => a - b)
     return Math.round(sorted[Math.ceil(0.99 * sorted.length) - 1] ?? 0)
@@ -277,7 +282,7 @@ class Users {
   }
 }
 
-/** Transactions without a receipt when all others have had time for theirs. */
+/** Returns the transactions that still have no receipt after all have had time to be included. */
 async function lostOf(url: string, sent: readonly Hex[]): Promise<readonly Hex[]> {
   let missing = [...sent]
   const endMs = performance.now() + scaled(READY_MS)

@@ -1,4 +1,4 @@
-/** Runs test/e2e/chains/op-stack.ts. */
+/** Chaos scenario: runs the OP Stack comparison of test/e2e/chains/op-stack.ts against a real op-geth. */
 import { messageOf } from '#lib/fault.ts'
 import { needs } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
@@ -6,8 +6,7 @@ import type { Fire, FireOptions } from './chaos.ts'
 
 export const fire: Fire = {
   name: 'op-stack',
-  summary:
-    'clusters follow a real op-geth from Bedrock to Jovian, through deposits, failures and reorganisations',
+  summary: 'clusters follow a real op-geth from Bedrock to Jovian, through deposits, failures and reorgs',
   flags: ['blocks', 'seed'],
   checkFlags: parseFlags,
   missing: () => needs('op-geth').skip,

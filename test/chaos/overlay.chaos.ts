@@ -13,13 +13,14 @@ interface Stage {
   readonly living: [Remote, Remote, ...Remote[]]
   readonly host: string
   readonly facts: number
-  /** Notes a figure, and a violation if it is above `most`. */
+  /** Records a measurement, and a violation if it exceeds `most`. */
   note(name: string, value: number, most?: number): void
 }
 
 export const fire: Fire = {
-  name: 'overlay',
-  summary: 'members join at once, tell facts, lie, pause, and a third of them is killed',
+  name: 'gossip',
+  summary:
+    'gossip members join at once, broadcast facts, vote falsely and pause; then a third of them are killed',
   flags: ['members', 'host'],
   async run({ quick, flags, say }) {
     const members = wholeFlag(flags, 'members', quick ? 20 : 60, 9)
@@ -31,7 +32,7 @@ export const fire: Fire = {
       if (!(value <= most)) violations.push(`${name} is ${counts[name]}, above ${most}`)
     }
     const killAll = (): void => all.forEach(({ child }) => child.kill('SIGKILL'))
-    process.once('exit', killAll) // a stopped process does not notice the end of its parent
+    process.once('exit', killAll) // a paused process does not notice that its parent has exited
     try {
       for (let n = 0; n < members; n++) await (all[n] = new Remote(n)).order('loaded')
       const stage: Stage = { living: [...all] as Stage['living'], host, facts: quick ? 20 : 300, note }
@@ -53,7 +54,10 @@ async function join({ living, host, note }: Stage): Promise<void> {
   await sleep(3_000)
 }
 
-/** All frames count, keep-alives too. A full push sends the whole table to each neighbour each second. */
+/**
+ * Compares the bytes sent to spread trends with a full push, which sends the whole table to every neighbour
+ * each second. All frames count, including keep-alives.
+ */
 async function trends({ living, note }: Stage): Promise<void> {
   const before = await reportsOf(living)
   const over = sleep(TREND_MS).then(() => reportsOf(living))
@@ -76,7 +80,10 @@ async function trends({ living, note }: Stage): Promise<void> {
   )
 }
 
-/** Each fact is a soft setting, from one member after the other. Its time is that of the last member to have it. */
+/**
+ * Measures broadcast latency. Members take turns publishing a soft setting; its latency is the time until the
+ * last member has it.
+ */
 async function facts({ living, facts, note }: Stage): Promise<void> {
   const toldMs: number[] = []
   for (let i = 0; i < facts; i++) {
@@ -117,7 +124,7 @@ async function away({ living, note }: Stage): Promise<void> {
   const [first, sleeper] = living
   const before = await sleeper.order('report')
   const others = living.filter((one) => one !== sleeper)
-  sleeper.order('sleep').catch(() => {}) // a later order tells of its end
+  sleeper.order('sleep').catch(() => {}) // a later command fails if the process has exited
   const isUnlinked = async () =>
     (await reportsOf(others)).every(({ neighbours }) => !neighbours.includes(sleeper.address))
   note('pausedUnlinkedMs', await timeUntil('new links', isUnlinked))
@@ -127,17 +134,18 @@ async function away({ living, note }: Stage): Promise<void> {
   sleeper.child.kill('SIGCONT')
   const isLevel = async () =>
     'meanwhile' in (await sleeper.order('report')).settingsAtMs && living.every((one) => one.sees(living))
-  note('levelAfterAnHourMs', await timeUntil('the sleeper to be level', isLevel))
+  note('levelAfterAnHourMs', await timeUntil('the paused member to catch up', isLevel))
   note('copiesOtherThanOne', Math.abs((await sleeper.order('report')).copies - before.copies - 1), 0)
 }
 
-/** The killed members include the contact through which all others joined. */
+/** Kills a third of the members, including the contact through which all others joined. */
 async function killThird({ living: all, note }: Stage): Promise<void> {
   const living = all.filter(({ n }) => n % 3 !== 0)
   for (const one of all) one.accused.clear()
   for (const one of all) if (!living.includes(one)) one.child.kill('SIGKILL')
-  note('healedMs', await timeUntil('the overlay to heal', () => isHealed(living)))
-  // Not during the repair: on two cores it leaves the asker too little time to take all answers.
+  note('healedMs', await timeUntil('the gossip network to heal', () => isHealed(living)))
+  // Query only after the repair, which on two cores leaves the caller too little time to collect all
+  // responses.
   const { holders, sum: load } = await all[1].order('query', 3)
   note(
     'holdersMissed',
@@ -150,7 +158,9 @@ async function killThird({ living: all, note }: Stage): Promise<void> {
   note('aliveCalledDead', accusedAmong(living), 0)
 }
 
-/** All know who is dead, and symmetric links between the living join them all. */
+/**
+ * Returns true if every survivor has detected the dead members, and symmetric links connect all survivors.
+ */
 async function isHealed(living: readonly Remote[]): Promise<boolean> {
   if (!living.every((one) => one.sees(living))) return false
   const reports = await reportsOf(living)
@@ -169,7 +179,7 @@ function accusedAmong(living: readonly Remote[]): number {
 }
 
 function untilAgreed(living: readonly Remote[]): Promise<number> {
-  return timeUntil('all to know who is alive', () => living.every((one) => one.sees(living)))
+  return timeUntil('all members to agree on who is alive', () => living.every((one) => one.sees(living)))
 }
 
 async function timeUntil(what: string, holds: () => boolean | Promise<boolean>): Promise<number> {

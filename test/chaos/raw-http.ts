@@ -1,4 +1,6 @@
-/** HTTP/1.1 over a plain socket. Requests are pipelined, so that a million of them take only minutes. */
+/**
+ * A minimal HTTP/1.1 client on a plain socket. It pipelines requests, so a million of them take only minutes.
+ */
 import { connect, type Socket } from 'node:net'
 
 export interface RawAnswer {
@@ -8,13 +10,16 @@ export interface RawAnswer {
 }
 
 /**
- * The server closed the connection with its last answer (RFC 9112 §9.6). It did not process later requests,
- * so they may be sent again.
+ * The server announced that it would close the connection after its last response (RFC 9112 §9.6). It did not
+ * process later requests, so they can be retried.
  */
 export class LastAnswered extends Error {}
 
 export interface RawConnection {
-  /** Rejects if the connection ends first: with LastAnswered if the server announced the end. */
+  /**
+   * Sends a POST. Rejects if the connection closes first, with `ClosedByServerError` if the server announced
+   * the close.
+   */
   post(body: Uint8Array, contentType: string): Promise<RawAnswer>
   close(): void
 }
@@ -64,14 +69,14 @@ function writePost(socket: Socket, body: Uint8Array, contentType: string): void 
 }
 
 /**
- * Splits incoming bytes into answers. The parts of a long answer are joined only once: joining them at each
- * part would be slower than the server.
+ * Splits incoming bytes into responses. The chunks of a long response are concatenated only once, because
+ * doing so for every chunk would be slower than the server.
  */
 function createInbox(deliver: (answer: RawAnswer, last: boolean) => void): (bytes: Buffer) => void {
   let parts: Buffer[] = []
   let held = 0
   /**
-   * Length of the current answer, including its head. While it is unknown (0), any byte may complete the
+   * Length of the current response, including its head. While it is unknown (0), any byte may complete the
    * head.
    */
   let wanted = 0
@@ -93,7 +98,7 @@ function createInbox(deliver: (answer: RawAnswer, last: boolean) => void): (byte
   }
 }
 
-/** Returns the first answer, or its length if it is incomplete; 0 if the length is unknown. */
+/** Parses the first response. If it is incomplete, returns its length instead, or 0 if that is unknown. */
 function takeAnswer(bytes: Buffer): { answer: RawAnswer; last: boolean; end: number } | number {
   const headEnd = bytes.indexOf(HEAD_END)
   if (headEnd < 0) return 0
@@ -111,7 +116,7 @@ function takeAnswer(bytes: Buffer): { answer: RawAnswer; last: boolean; end: num
   }
 }
 
-/** `end` lies behind the bytes while the body is incomplete. */
+/** Locates the body. While the body is incomplete, `end` is past the end of `bytes`. */
 function bodyAt(bytes: Buffer, from: number, head: string): { parts: Buffer[]; end: number } {
   if (!/\r\ntransfer-encoding: *chunked/i.test(head)) {
     const end = from + Number(/\r\ncontent-length: *(\d+)/i.exec(head)?.[1] ?? 0)
@@ -139,7 +144,10 @@ const STRANGE_BYTES = [0, 9, 10, 13, 32, 58, 59, 127, 128, 255]
 /** Time to wait for a response. A mutated head may be incomplete, and then the server waits for the rest. */
 const PATIENCE_MS = 30
 
-/** Sends a head with changed, missing or doubled bytes. Resolves with the status, or 0 without a response. */
+/**
+ * Sends a request head with changed, missing or duplicated bytes. Resolves with the status, or 0 if there is
+ * no response.
+ */
 export async function sendMutatedHead(port: number, random: () => number): Promise<number> {
   const bytes = [...Buffer.from(HEADS[Math.floor(random() * HEADS.length)] as string)]
   for (let i = 1 + Math.floor(random() * 6); i > 0; i--) {

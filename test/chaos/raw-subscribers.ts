@@ -1,6 +1,6 @@
 /**
- * Thousands of WebSocket clients in one thread. They share the machine with the gateway, so they do little while it
- * sends: they only record bytes and times, and read the frames afterwards.
+ * Thousands of WebSocket subscribers in one thread. They share the machine with the gateway, so they do as
+ * little as possible while it sends: they only record bytes and timestamps, and parse the frames afterwards.
  */
 import { connect, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
@@ -8,7 +8,7 @@ import { clientFrame, frameReader, OPCODE } from './web-socket-frames.ts'
 
 export interface Client {
   readonly socket: Socket
-  /** Of its subscriptions. */
+  /** The ids of its subscriptions. */
   readonly ids: readonly string[]
   /** Notifications, with the `performance.now()` at which their last byte was read. */
   readonly inbox: { readonly text: string; readonly atMs: number }[]
@@ -26,7 +26,12 @@ export class RawSubscribers {
   readonly #reads: { readonly reader: Reader; readonly end: number; readonly atMs: number }[] = []
   #isRecording = false
 
-  /** @param wishes the parameters of each `eth_subscribe` @throws if one is refused */
+  /**
+   * Connects and subscribes.
+   *
+   * @param subscriptions the parameters of each `eth_subscribe`
+   * @throws if a subscription is rejected
+   */
   async join(url: string, wishes: readonly unknown[]): Promise<Client> {
     const calls = wishes.map((params, id) => ({ jsonrpc: '2.0', id, method: 'eth_subscribe', params }))
     const inbox: Client['inbox'] = []
@@ -52,19 +57,19 @@ export class RawSubscribers {
     const socket = connect({ host: '127.0.0.1', port: Number(new URL(url).port), onread })
     socket
       .on('error', answered.reject)
-      .on('end', () => answered.reject(new Error(`${url} has closed a WebSocket`)))
+      .on('end', () => answered.reject(new Error(`${url} closed a WebSocket`)))
     socket.write(UPGRADE)
     await answered.promise
     const answer = inbox.shift()?.text ?? ''
     if (!answer.includes('"error"'))
       return { socket, inbox, ids: JSON.parse(answer).map(({ result }: { result: string }) => result) }
     socket.destroy()
-    throw new Error(`a subscription was refused: ${answer}`)
+    throw new Error(`a subscription was rejected: ${answer}`)
   }
 
   /**
-   * Records until so long after the cause. The thread naps instead of waiting for its sockets: on loopback the sender
-   * would pay for each wake-up, which it does not for a remote client.
+   * Records until `durationMs` after `cause` resolves. The thread sleeps briefly instead of blocking on its
+   * sockets: on loopback the sender would pay for each wake-up, which it does not for a remote subscriber.
    */
   async record(cause: Promise<void>, durationMs: number): Promise<void> {
     this.#isRecording = true

@@ -1,6 +1,7 @@
 /**
- * A cluster from the genesis on two geth, with its snapshots on S3. Commands are killed and repeated, and the feed is
- * trimmed. Then a master loses its folder and its client's, and one command brings both back without a consensus client.
+ * Chaos scenario: disaster recovery of a cluster that runs from genesis on two geth nodes, with snapshots on
+ * S3. Snapshot commands are killed and repeated, and the feed is trimmed. Then a master and its execution
+ * client both lose their data directories, and one command restores both without a consensus client.
  */
 import assert from 'node:assert/strict'
 import { existsSync, globSync, rmSync } from 'node:fs'
@@ -32,8 +33,8 @@ interface Stage {
 export const fire: Fire = {
   name: 'recovery',
   summary:
-    'killed snapshots and restores, a trimmed feed, and a master that has lost its machine with its client',
-  // `--feed kafka` takes a broker in place of the feed host.
+    'killed snapshots and restores, a trimmed feed, and the loss of a machine with a master and its execution client',
+  // `--feed kafka` uses a broker instead of the feed host.
   flags: ['feed'],
   missing: () => needs('geth', 's3').skip,
   async run({ quick, flags, say }) {
@@ -67,14 +68,17 @@ export const fire: Fire = {
     for (const command of ['status', 'plan'])
       say(await drover(command, '--gateway', cluster.gateway.url, ...everything))
     return {
-      verdict: 'a master, its client and two replicas were replaced on a trimmed feed',
+      verdict: 'a master, its execution client and two replicas were replaced on a trimmed feed',
       violations: [],
       counts,
     }
   },
 }
 
-/** The cluster's replica is stopped all the time, so the feed drops what it needs. Returns the number of kills. */
+/**
+ * Takes snapshots and trims the feed. The cluster's replica stays stopped throughout, so the feed drops
+ * records that it needs. Returns the number of kills.
+ */
 async function snapshotAndTrim({ network, cluster, place, say }: Stage): Promise<number> {
   const { dir, feedAddress } = cluster
   await network.block()
@@ -97,7 +101,7 @@ async function snapshotAndTrim({ network, cluster, place, say }: Stage): Promise
   network.begin()
   const kills = [await killedWhen(() => objects('chunks') > 1, ...create)]
   await waitFor(
-    'the end of its replica',
+    'its replica to exit',
     WAIT_MS,
     () => !existsSync(join(dir, 'own', 'replica.lock')) || undefined,
   )
@@ -176,7 +180,7 @@ async function replaceMaster({ network, cluster, place, stack, say }: Stage, blo
   return { blocksBehind: blocks, clientMs, masterMs }
 }
 
-/** Returns the number of values that were compared with geth's. */
+/** Replaces the replicas, and returns the number of values that were compared with geth's. */
 async function replaceReplicas({ network, cluster, place, stack }: Stage): Promise<number> {
   const { process: old, url } = cluster.replicas[0] as Cluster['replicas'][number]
   const restored = old.args.with(old.args.indexOf('--datadir') + 1, join(cluster.dir, 'restored'))
@@ -194,7 +198,7 @@ async function replaceReplicas({ network, cluster, place, stack }: Stage): Promi
     await compareChains(network.builder, url, 0, 12)
     compared += await compareStates(network.builder, url, head - 1, head)
   }
-  await untilLogged(tooOld, 'the feed has dropped what this folder needs')
+  await untilLogged(tooOld, 'feed has been trimmed past the stored position')
   return compared
 }
 

@@ -1,4 +1,7 @@
-/** `drover refresh` beside a living geth, under 64 clients on two gateways. It is killed twice, and run again. */
+/**
+ * Chaos scenario: runs `drover refresh` on a cluster attached to a running geth, while 64 callers use two
+ * gateways. The command is killed twice and run again.
+ */
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
@@ -16,7 +19,8 @@ const CLIENTS = 64
 
 export const fire: Fire = {
   name: 'refresh',
-  summary: 'a new generation takes over under 64 clients: no head goes back, and no request fails',
+  summary:
+    'a new generation takes over under 64 callers: the head never moves backwards, and no request fails',
   flags: [],
   missing: () => needs('geth').skip,
   async run({ quick, say }) {
@@ -52,7 +56,7 @@ export const fire: Fire = {
       clients.violations.push(`an old replica counted as ready: ${output}`)
     const stricter = await DroverProcess.run(...refresh, '--master-quorum', '2')
     if (!stricter.output.includes('has this feed with --master-quorum 1'))
-      clients.violations.push(`another --master-quorum was not refused: ${stricter.output}`)
+      clients.violations.push(`a different --master-quorum was not rejected: ${stricter.output}`)
     kills.push(await killedWhen((log) => /waiting:|gateways serve/.test(log), ...refresh))
     say(await drover(...refresh))
     const headAfter = clients.counts.head
@@ -60,16 +64,16 @@ export const fire: Fire = {
     await clients.stop()
     const { violations, counts } = clients
     if (first.isRunning() || counts.head === headAfter)
-      violations.push('the new generation does not serve alone')
+      violations.push('the new generation does not serve on its own')
     return {
-      verdict: `${counts.answers} answers to ${CLIENTS} clients`,
+      verdict: `${counts.answers} responses to ${CLIENTS} callers`,
       violations,
       counts: { ...counts, kills: kills.filter(Boolean).length },
     }
   },
 }
 
-/** A feed host, a master, and a replica that copies the state. */
+/** Starts one generation: a feed host, a master, and a replica that syncs the state. */
 async function generationOf(number: number, { socket }: LivingRig, { dir, flags }: ControlRig) {
   const [feed, master, replica] = ['feed', 'm', 'r'].map(
     (name) => `unix:${join(dir, `${name}${number}.link`)}`,
@@ -157,7 +161,9 @@ async function startGateways(
   return urls
 }
 
-/** Each head must be at least the highest one that any client had seen before the request. */
+/**
+ * Starts the callers. Each head must be at least the highest one that any caller had seen before the request.
+ */
 function hammer(urls: readonly string[], { world }: LivingRig) {
   const [violations, counts] = [[] as string[], { answers: 0, head: 0, headsBack: 0, failed: 0 }]
   let isOn = true
@@ -168,7 +174,7 @@ function hammer(urls: readonly string[], { world }: LivingRig) {
     if (Number(head) < seen) violations.push(`head ${Number(head)} after ${seen} (${++counts.headsBack})`)
     counts.head = Math.max(counts.head, Number(head))
     if ((await ask('eth_getBlockByNumber', head, false)) === null)
-      violations.push(`block ${head} was shown and is unknown`)
+      violations.push(`block ${head} was served and is now unknown`)
     await ask('eth_getBalance', world.holder(turn % world.holders), 'latest')
     counts.answers += 3
   }

@@ -1,6 +1,6 @@
 /**
- * The cluster for the stress tests: anvil with traffic, and separate processes for feed host, master,
- * replicas and gateway.
+ * The cluster that chaos tests run against: anvil with transaction traffic, and separate processes for the
+ * feed host, masters, replicas and gateway.
  */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -12,7 +12,10 @@ import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { answer } from '#test/support/json-rpc.ts'
 
 const TRAFFIC_EVERY_MS = 50
-/** A test sends from this account. Anvil may give one nonce to two transactions that a sender sends at once. */
+/**
+ * An account without background traffic, for tests to send from. anvil may assign the same nonce to two
+ * concurrent transactions of one sender.
+ */
 export const IDLE_ACCOUNT = DEV_ACCOUNTS[2]
 
 interface Miner {
@@ -29,7 +32,7 @@ export interface Rig {
   readonly cluster: Cluster
   /** Produces all blocks. */
   readonly miner: Miner
-  /** Stops blocks and transactions. */
+  /** Stops producing blocks and transactions. */
   quiet(): Promise<void>
   close(): Promise<void>
 }
@@ -42,9 +45,9 @@ export async function openRig(options: {
   readonly clientFlags?: readonly string[]
   readonly gatewayOptions?: readonly string[]
   readonly hostOptions?: readonly string[]
-  /** Creates folders of the cluster before its start, such as `feed`, `m1` or `r1`. */
+  /** Creates directories of the cluster before it starts, such as `feed`, `m1` or `r1`. */
   readonly prepare?: (dir: string) => void
-  /** Called after all processes have ended. */
+  /** Called after all processes have exited. */
   readonly unmount?: () => void
 }): Promise<Rig> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-fire-'))
@@ -130,7 +133,7 @@ function createMiner(anvil: Anvil, everyMs: number): Miner {
     reorg: (depth) => inTurn(() => anvil.rpc('anvil_reorg', depth, [])),
   }
 }
-/** Anonymous memory of a process, in bytes. */
+/** Returns the anonymous memory of a process, in bytes. */
 export function anonymousBytes(pid: number | undefined): number {
   const lines = readFileSync(`/proc/${pid}/status`, 'utf8')
   const kilobytes = (name: string): number => Number(new RegExp(`${name}:\\s+(\\d+)`).exec(lines)?.[1] ?? 0)

@@ -1,8 +1,10 @@
 /**
- * A paying client reads balances from a gateway with API keys, while another process attacks that gateway. None of its
- * requests may fail. Its p99 under each attack is divided by that of the quiet times before and after. One pause of a
- * virtual machine can decide such a ratio, so the attacks come in rounds. In a full run the median of an attack's ratios
- * may be at most 2, which needs a machine without other work.
+ * Chaos scenario: denial-of-service attacks on a gateway with API keys. A paying caller reads balances while
+ * another process attacks, and none of its requests may fail.
+ *
+ * Its p99 under each attack is divided by its p99 in the quiet periods before and after. A single pause of a
+ * virtual machine can dominate that ratio, so the attacks run in several rounds. In a full run the median
+ * ratio of each attack must be at most 2, which requires an otherwise idle machine.
  */
 import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -29,24 +31,26 @@ const KEYS = {
   anonymous: { rate: 100 },
 }
 const REQUEST = postHead(PAID_KEY, CALL.length) + CALL
-/** The paying client opens a new connection after so many requests, so it must also get in during an attack. */
+/**
+ * The paying caller reconnects after this many requests, so it must also be able to connect during an attack.
+ */
 const REQUESTS_PER_CONNECTION = 200
 const ANSWER_MS_MAX = scaled(10_000)
 const SETTLE_MS = 1_000
 const RATIO_BAR = 2
-/** The quiet times before and after an attack are together as long as the attack. */
+/** The quiet periods before and after an attack together last as long as the attack. */
 const QUIET_SHARE = 0.5
 
 export const fire: Fire = {
-  name: 'siege',
+  name: 'dos',
   summary:
-    'attacks on the public port of a gateway, beside a paying client (--rounds N, --seconds N each, --connections N in all, --only TEXT)',
+    'attacks on the public port of a gateway while a paying caller uses it (--rounds N, --seconds N each, --connections N in total, --only TEXT)',
   flags: ['rounds', 'seconds', 'connections', 'only'],
   checkFlags: parseFlags,
   missing: () => needs('geth').skip,
   async run({ quick, flags, say }) {
     const { rounds, seconds, connections } = parseFlags({ quick, flags })
-    using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-siege-'))
+    using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-dos-'))
     const keys = join(dir.path, 'keys.json')
     writeFileSync(keys, JSON.stringify(KEYS))
     await using chain = await startTokenChain({
@@ -63,7 +67,7 @@ export const fire: Fire = {
       spawnNode(join(import.meta.dirname, 'siege', 'attacker-process.ts'), [String(port)], 1),
       endProcess,
     )
-    // A real attacker has a machine of its own, and takes no core from the gateway or the paying client.
+    // A real attacker has its own machine, and takes no CPU from the gateway or the paying caller.
     spawnSync('chrt', ['--all-tasks', '--idle', '--pid', '0', String(attacker.pid)])
     const turnTo = (name: string) => {
       attacker.send(name)
@@ -73,7 +77,7 @@ export const fire: Fire = {
     const counts: Record<string, number> = {}
     const attacks = Object.entries(ATTACKS).filter(([name]) => name.includes(flags['only'] ?? ''))
     const ratiosOf = new Map(attacks.map(([name]) => [name, [] as number[]]))
-    await pay(port, seconds, violations) // for the compiler
+    await pay(port, seconds, violations) // warms up the JIT compiler
     let before = await pay(port, seconds * QUIET_SHARE, violations)
     for (let round = 0; round < rounds; round++)
       for (const [name, { meets }] of attacks) {
@@ -84,7 +88,7 @@ export const fire: Fire = {
         const use = `${Math.round((100 * (cpuSeconds(pid) - cpuBefore)) / lasts)} % of a core, ${anonymousBytes(pid) >> 20} MiB`
         const met = await turnTo('none')
         if (met[meets ?? 'connections'] === undefined)
-          violations.push(`${name} has not met the gateway: ${JSON.stringify(met)}`)
+          violations.push(`${name} did not reach the gateway: ${JSON.stringify(met)}`)
         await sleep(SETTLE_MS)
         const after = await pay(port, seconds * QUIET_SHARE, violations)
         const [attackedMs, quietMs] = [p99Of(under), p99Of([...before, ...after])]
@@ -98,16 +102,21 @@ export const fire: Fire = {
       counts[name] = Number(median(ratios).toFixed(2))
       say(`${name}, round by round: ${ratios.map((ratio) => ratio.toFixed(1)).join(', ')}`)
       if (!quick && median(ratios) > RATIO_BAR)
-        violations.push(`${name} has raised the p99 ${counts[name]} times`)
+        violations.push(`${name} raised the p99 by a factor of ${counts[name]}`)
     }
     const ratios = Object.entries(counts).map(
       ([name, ratio]) => `${name} ${ratio} ×${ratio > RATIO_BAR ? ` (OVER ${RATIO_BAR})` : ''}`,
     )
-    return { verdict: `p99 of the paying client: ${ratios.join(', ')}`, violations, counts }
+    return { verdict: `p99 of the paying caller: ${ratios.join(', ')}`, violations, counts }
   },
 }
 
-/** Sends a request each millisecond without waiting for answers, so a stall of the gateway counts in full. @returns milliseconds */
+/**
+ * Sends one request per millisecond without waiting for responses (open loop), so a stall of the gateway
+ * counts in full.
+ *
+ * @returns the latencies in milliseconds
+ */
 async function pay(port: number, seconds: number, violations: string[]): Promise<number[]> {
   const latenciesMs: number[] = []
   const conversations: Promise<unknown>[] = []

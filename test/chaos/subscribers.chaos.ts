@@ -15,7 +15,10 @@ import { type Client, RawSubscribers } from './raw-subscribers.ts'
 
 const CROWDS = [1_000, 10_000]
 const RESIDENT_BYTES_MAX = 400e6
-/** Their events are judged and their delays printed, but they are not in the percentiles. */
+/**
+ * The events of these blocks are checked and their delays printed, but they are excluded from the
+ * percentiles.
+ */
 const WARM_UP_BLOCKS = 3
 const JOINING_AT_ONCE = 100
 const LISTEN_MS = 500
@@ -25,14 +28,14 @@ interface Rig {
   readonly chain: TokenChain
   readonly sockets: RawSubscribers
   readonly crowd: readonly Client[]
-  /** One client of geth for each holder. */
+  /** One subscriber at geth for each token holder. */
   readonly atGeth: readonly Client[]
   readonly violations: string[]
 }
 
 export const fire: Fire = {
   name: 'subscribers',
-  summary: '1,000 and 10,000 WebSockets with newHeads and logs at one gateway (--blocks N for each crowd)',
+  summary: '1,000 and 10,000 WebSockets with newHeads and logs at one gateway (--blocks N for each level)',
   flags: ['blocks'],
   checkFlags: parseFlags,
   missing: () => needs('geth').skip,
@@ -57,7 +60,7 @@ export const fire: Fire = {
       for (let i = 0; i < WARM_UP_BLOCKS + blocks; i++) delays.push(await moveHead(0, rig))
       await moveHead(2, rig)
       say(
-        `${clients} clients, the first and the last of each block: ${delays.map((ms) => `${Math.round(Math.min(...ms))}–${Math.round(Math.max(...ms))}`)} ms`,
+        `${clients} subscribers, first and last delivery of each block: ${delays.map((ms) => `${Math.round(Math.min(...ms))}–${Math.round(Math.max(...ms))}`)} ms`,
       )
       const sorted = Float64Array.from(delays.slice(WARM_UP_BLOCKS).flat()).sort()
       const [p50 = 0, p99 = 0] = [0.5, 0.99].map((part) =>
@@ -65,7 +68,7 @@ export const fire: Fire = {
       )
       const bytes = peakResidentBytes(gateway.process.pid)
       if (bytes > RESIDENT_BYTES_MAX)
-        violations.push(`the gateway took ${bytes} bytes for ${clients} clients`)
+        violations.push(`the gateway used ${bytes} bytes for ${clients} subscribers`)
       Object.assign(counts, {
         [`p50_ms_${clients}`]: p50,
         [`p99_ms_${clients}`]: p99,
@@ -79,7 +82,8 @@ export const fire: Fire = {
 }
 
 /**
- * Makes a block, or a reorganisation of this depth, and judges what each client hears.
+ * Adds a block, or a reorg of this depth, and checks what each subscriber receives.
+ *
  * @returns the delay of each notification in milliseconds
  */
 async function moveHead(
@@ -88,7 +92,7 @@ async function moveHead(
 ): Promise<number[]> {
   await sockets.record(depth === 0 ? chain.grow() : chain.reorg(depth), LISTEN_MS)
   const expected = 2 + 2 * depth
-  await waitFor(`${expected} events at each client`, WAIT_MS, () =>
+  await waitFor(`${expected} events at each subscriber`, WAIT_MS, () =>
     [...crowd, ...atGeth].every(({ inbox }) => inbox.length >= expected) ? true : undefined,
   )
   const servedMs = await servedSinceMs(chain.cluster.gateway.url)
@@ -96,14 +100,17 @@ async function moveHead(
   return crowd.flatMap(({ inbox }, place) => {
     const heard = inbox.splice(0)
     if (eventsIn(heard) !== wanted[place % wanted.length])
-      violations.push(`client ${place} heard ${eventsIn(heard)}`)
+      violations.push(`subscriber ${place} received ${eventsIn(heard)}`)
     if (heard.some(({ atMs }) => atMs < servedMs))
-      violations.push(`client ${place} heard of a block too early`)
+      violations.push(`subscriber ${place} was notified of a block before it was served`)
     return heard.map(({ atMs }) => atMs - servedMs)
   })
 }
 
-/** The earliest time at which the gateway can have begun to serve its head. So no delay is understated. */
+/**
+ * Returns the earliest time at which the gateway can have started to serve its head, so that no delay is
+ * understated.
+ */
 async function servedSinceMs(url: string): Promise<number> {
   const ask = async (): Promise<number> => {
     const askedMs = performance.now()
@@ -113,7 +120,7 @@ async function servedSinceMs(url: string): Promise<number> {
   return Math.max(await ask(), await ask(), await ask())
 }
 
-/** Heads first, because the order between two subscriptions is not fixed. */
+/** Renders the events with heads first, because the order between two subscriptions is undefined. */
 function eventsIn(inbox: Client['inbox']): string {
   const results = inbox.map(({ text }) => JSON.parse(text).params.result)
   const heads = results.flatMap(({ hash }) => hash ?? [])
@@ -123,7 +130,10 @@ function eventsIn(inbox: Client['inbox']): string {
   return [...heads, ...logs].join()
 }
 
-/** The heads, and the transfers to one holder: one log in each block. */
+/**
+ * Returns the subscriptions of one subscriber: new heads, and the transfers to one holder (one log per
+ * block).
+ */
 function wishesOf(place: number): readonly unknown[] {
   return [
     ['newHeads'],

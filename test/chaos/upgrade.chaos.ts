@@ -1,6 +1,7 @@
 /**
- * A cluster of an earlier release becomes one of this release, process by process, on the same data folders. Clients
- * ask all the time, and the history checker judges their answers. Only the restart of the gateway may fail a request.
+ * Chaos scenario: a rolling upgrade from an earlier release to this one, process by process, on the same data
+ * directories. Callers send requests throughout, and the consistency checker verifies the responses. Only the
+ * restart of the gateway may fail a request.
  */
 import { join, resolve } from 'node:path'
 import { grows } from '#test/e2e/cluster/judge.ts'
@@ -14,7 +15,7 @@ import type { Fire, FireOptions } from './chaos.ts'
 
 export const fire: Fire = {
   name: 'upgrade',
-  summary: 'the release in the clone --from runs beside this one under load, and is replaced by it',
+  summary: 'a rolling upgrade under load, from the release in the clone --from to this one',
   flags: ['from', 'clients'],
   checkFlags: parseFlags,
   missing: ({ from }) => (from === undefined ? 'it needs --from DIR' : needs('geth').skip),
@@ -34,7 +35,7 @@ export const fire: Fire = {
       clients: parseFlags({ flags }).clients,
     })
     const wrongs: string[] = []
-    // In this order each role meets both releases of the others.
+    // In this order, each role runs against both releases of the other roles.
     const order = [replicas[0]?.process, masters[0], gateway.process, feed, masters[1], replicas[1]?.process]
     for (const one of order.filter((each) => each !== undefined)) {
       const before = clients.checker.counts.failed
@@ -46,9 +47,9 @@ export const fire: Fire = {
       if (failed > 0 && one !== gateway.process) wrongs.push(`${one.args[0]}: ${clients.failure}`)
     }
     const { counts, violations } = await clients.stop()
-    if (counts.answers === 0) wrongs.push('no request was answered')
+    if (counts.answers === 0) wrongs.push('no request succeeded')
     return {
-      verdict: `${counts.answers} answers`,
+      verdict: `${counts.answers} responses`,
       violations: [...violations, ...wrongs],
       counts: { ...counts },
     }

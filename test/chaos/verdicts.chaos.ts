@@ -19,7 +19,7 @@ const COST_MS = 20_000
 
 export const fire: Fire = {
   name: 'verdicts',
-  summary: 'each state that the page can name, and the time until it does',
+  summary: 'triggers each state that the dashboard can report, and measures the time until it does',
   flags: [],
   missing: () => needs('anvil', 'geth').skip,
   async run({ quick, say }) {
@@ -50,7 +50,10 @@ export const fire: Fire = {
   },
 }
 
-/** Beside anvil a dispute stops nothing. So this scene has a cluster of its own, with a proxy that lies about geth. */
+/**
+ * Triggers a dispute. With anvil a dispute stops nothing, so this case has its own cluster, with a proxy that
+ * falsifies geth's responses.
+ */
 async function playDispute(note: (name: string, title: string, ms: number) => void): Promise<void> {
   await using stack = new AsyncDisposableStack()
   const world = stack.adopt(await startWorld(), ({ net }) => net.stop())
@@ -60,11 +63,11 @@ async function playDispute(note: (name: string, title: string, ms: number) => vo
   const options = { client: [proxy.url, geth], genesisFile, masters: 2, replicas: 1 }
   const { gateway } = stack.adopt(await startCluster(options), (one) => one.stop())
   const page = stack.adopt(await openPage(['--gateway', gateway.url]), (one) => one.close())
-  await page.says(/^All is well$/)
+  await page.says(/^Healthy$/)
   await world.pay()
   const fromMs = performance.now()
-  const { title } = await page.says(/^Two masters differ/)
-  note('a client lies to one of two masters', title, Math.round(performance.now() - fromMs))
+  const { title } = await page.says(/^Masters disagree/)
+  note('an execution client lies to one of two masters', title, Math.round(performance.now() - fromMs))
 }
 
 async function corePercentOf({ pid }: Page): Promise<number> {

@@ -1,12 +1,14 @@
-/** Frames of a WebSocket as its client reads and writes them (RFC 6455 §5). The server's are not masked, the client's are. */
+/**
+ * Client-side WebSocket framing (RFC 6455 §5): reads unmasked server frames and writes masked client frames.
+ */
 import { randomFillSync } from 'node:crypto'
 
 export const OPCODE = { continuation: 0, text: 1, close: 8, ping: 9, pong: 10 } as const
 
 export interface FrameHandler {
-  /** A piece of a text, as it arrives. False ends the reading. */
+  /** Receives the next fragment of a text message. Returning false stops the reader. */
   piece(bytes: Buffer): boolean
-  /** The text is whole. */
+  /** Called when the message is complete. */
   end(): void
   control(opcode: number, payload: Buffer): void
   /** Called for a frame that a server without extensions must not send. */
@@ -18,11 +20,11 @@ const RESERVED = 0x70
 const MASKED = 0x80
 const CONTROL_BYTES_MAX = 125
 
-/** @returns takes the next bytes of the connection */
+/** Creates a frame parser. Call the returned function with each chunk of bytes from the connection. */
 export function frameReader(on: FrameHandler): (bytes: Buffer) => void {
   let header = Buffer.alloc(0)
   let control = Buffer.alloc(0)
-  /** Bytes of the payload that are still to come; undefined before its header is whole. */
+  /** The payload bytes still to come, or undefined while the header is incomplete. */
   let left: number | undefined
   let isOver = false
   const refuse = (what: string): void => {
@@ -74,14 +76,14 @@ function payloadBytes(header: Buffer): number {
 function fault(header: Buffer): string | undefined {
   const [first = 0, second = 0] = header
   const opcode = first & 0x0f
-  if ((first & RESERVED) !== 0) return 'a frame with an extension that was not agreed'
+  if ((first & RESERVED) !== 0) return 'a frame with an extension that was not negotiated'
   if ((second & MASKED) !== 0) return 'a masked frame'
   if (!Object.values<number>(OPCODE).includes(opcode)) return `a frame of type ${opcode}`
-  if (opcode >= OPCODE.close && payloadBytes(header) > CONTROL_BYTES_MAX) return 'a long control frame'
+  if (opcode >= OPCODE.close && payloadBytes(header) > CONTROL_BYTES_MAX) return 'an oversized control frame'
   return undefined
 }
 
-/** A whole message in one frame. */
+/** Encodes a whole message as one masked frame. */
 export function clientFrame(opcode: number, payload: Buffer): Buffer {
   const { length } = payload
   const lengthBytes = length <= CONTROL_BYTES_MAX ? 0 : length < 65_536 ? 2 : 8

@@ -1,4 +1,4 @@
-/** The scenes of test/e2e/geth/attached/independence.ts at full size. */
+/** Chaos scenario: runs the state sync steps of test/e2e/geth/attached/independence.ts at full size. */
 import { messageOf } from '#lib/fault.ts'
 import { playIndependence } from '#test/e2e/geth/attached/independence.ts'
 import { needs } from '#test/support/needs.ts'
@@ -6,8 +6,8 @@ import { wholeFlag, wordFlag } from '#tools/flags.ts'
 import type { Fire, FireOptions } from './chaos.ts'
 
 export const fire: Fire = {
-  name: 'whole-state',
-  summary: 'replicas copy the state of a living geth through kills and a gap, and then answer without it',
+  name: 'state-sync',
+  summary: 'replicas sync the state of a running geth through kills and a feed gap, then serve without it',
   flags: ['accounts', 'kills', 'requests', 'finds-by'],
   checkFlags: parseFlags,
   missing: () => needs('geth').skip,
@@ -20,7 +20,7 @@ export const fire: Fire = {
       (thrown: unknown) => [messageOf(thrown)],
     )
     return {
-      verdict: `${counts.accounts} accounts, ${counts.requests} requests without the client`,
+      verdict: `${counts.accounts} accounts, ${counts.requests} requests without the execution client`,
       violations,
       counts,
     }
@@ -32,6 +32,6 @@ function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
     accounts: wholeFlag(flags, 'accounts', quick ? 10_000 : 100_000),
     kills: wholeFlag(flags, 'kills', quick ? 1 : 8),
     requests: wholeFlag(flags, 'requests', quick ? 400 : 100_000),
-    findsBy: wordFlag(flags, 'finds-by', ['options', 'overlay']) ?? 'options',
+    findsBy: wordFlag(flags, 'finds-by', ['options', 'gossip']) ?? 'options',
   } as const
 }

@@ -1,8 +1,8 @@
 /**
- * Maintenance windows of two real clients, requested for both at the same time, many times over. `drover
- * maintain` stops a geth with SIGSTOP for a few seconds, while masters and the broker are sometimes killed.
- * Two windows never overlap, every refusal has a reason, every window ends, and blocks are served during
- * each.
+ * Chaos scenario: maintenance windows are requested for two real execution clients at the same time, many
+ * times over. `drover maintain` pauses a geth with SIGSTOP for a few seconds, while masters and the broker
+ * are sometimes killed. Two windows must never overlap, every rejection must have a reason, every window must
+ * end, and blocks must be served during each.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -26,7 +26,7 @@ const HEAD_EVERY_MS = 50
 const STALL_MS_MIN = 2_000
 const STALL_MS_MAX = 6_000
 const WAIT_MS = 120_000
-/** In one of so many windows of a master, another process is killed. */
+/** Another process is killed during one in this many windows of a master. */
 const TROUBLE_EVERY = 4
 const DOWN_MS = 500
 const SERVE_MS = 90_000
@@ -34,9 +34,9 @@ const REFUSED_CODE = 75
 const WAITING = /^waiting: (.*)$/gm
 
 export const fire: Fire = {
-  name: 'windows',
+  name: 'maintenance',
   summary:
-    'maintenance windows of two clients, with kills of masters and the broker (--windows N --seed N --logs DIR)',
+    'maintenance windows of two execution clients, with kills of masters and the broker (--windows N --seed N --logs DIR)',
   flags: ['windows', 'seed', 'logs'],
   checkFlags: parseFlags,
   missing: () =>
@@ -53,7 +53,7 @@ export const fire: Fire = {
     const reasons = new Map<string, number>()
     let left = windows
     let troubles = 0
-    /** Clients whose window overlaps with a kill. No new block is required there. */
+    /** Execution clients whose window overlaps with a kill. No new block is required during such a window. */
     const troubled = new Set<string>()
     try {
       await allServe(rig, SERVE_MS)
@@ -73,10 +73,10 @@ export const fire: Fire = {
           ])
           if (code !== 0)
             violations.push(
-              `a window of c${place + 1} ended with ${code}${code === REFUSED_CODE ? ' (refused)' : ''}: ${output}`,
+              `a window of c${place + 1} ended with ${code}${code === REFUSED_CODE ? ' (rejected)' : ''}: ${output}`,
             )
           for (const [, why = ''] of output.matchAll(WAITING)) {
-            if (why.trim() === '') violations.push('a refusal gave no reason')
+            if (why.trim() === '') violations.push('a rejection has no reason')
             const kind = why.replaceAll(/\d+/g, 'N')
             reasons.set(kind, (reasons.get(kind) ?? 0) + 1)
           }
@@ -113,7 +113,7 @@ async function trouble(rig: KafkaRig, place: number, deed: (typeof DEEDS)[number
   await master?.start()
 }
 
-/** Waits until the client stalls again. */
+/** Waits until the execution client stalls again. */
 async function whileStalled(
   rig: KafkaRig,
   place: number,
@@ -183,14 +183,14 @@ async function judge(
   const history = await onFeed(rig.cluster, leasesOn)
   const { granted, ended, refusals, openMax, openNow } = history
   violations.push(...overlapsIn(stallsOf(rig)).map((one) => `overlapping windows: ${one}`), ...watch.wrongs)
-  if (openMax > 1) violations.push(`${openMax} leases were open at one record`)
+  if (openMax > 1) violations.push(`${openMax} leases were open at the same feed position`)
   if (openNow > 0 || ended !== granted)
     violations.push(`${openNow} leases are open, ${ended} of ${granted} ended`)
   if (granted < windows) violations.push(`${granted} of ${windows} windows were granted`)
   if (violations.length > 0) for (const line of history.story) say(line)
-  if (refusals.some((why) => why.trim() === '')) violations.push('a record was refused without a reason')
+  if (refusals.some((why) => why.trim() === '')) violations.push('a record was rejected without a reason')
   return {
-    verdict: `${granted} windows of two clients, ${troubles} kills meanwhile; no overlap, ${refusals.length} refused on the feed, each with a reason, all ended`,
+    verdict: `${granted} windows of two execution clients, ${troubles} concurrent kills; no overlap, ${refusals.length} rejected on the feed, each with a reason, all ended`,
     violations,
     counts: {
       ...{ seed, windows: granted, troubles, refused_on_the_feed: refusals.length },

@@ -1,4 +1,7 @@
-/** `npm run conformance` without a URL starts a cluster on the suite's chain, with a geth or without one. */
+/**
+ * Tests `npm run conformance` without a URL, which starts a cluster on the suite's chain, with or without
+ * geth.
+ */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import test from 'node:test'
@@ -16,14 +19,14 @@ function run(env: NodeJS.ProcessEnv, ...more: readonly string[]): string {
   return stdout || stderr
 }
 
-test('a cluster that follows a geth passes all files but those that build blocks', {
+test('a cluster that follows geth passes all suite files except those that build blocks', {
   ...needs('execution-apis', 'execution-apis-schema', 'geth'),
   timeout: scaled(400_000),
 }, () => {
   assert.match(run({}), /^(skipped testing_.*\n)+\d{3} passed, 0 failed, \d skipped\n$/)
 })
 
-test('without a geth, the files that need one are skipped by name', {
+test('without geth, the runner skips the files that need it and lists them', {
   ...needs('execution-apis', 'execution-apis-schema'),
   ...FULL_SIZE_ONLY,
   timeout: scaled(400_000),

@@ -1,4 +1,6 @@
-/** A chain that is executed block by block into a store in memory, and a replica's answerer at its head. */
+/**
+ * Executes a chain block by block into an in-memory store, and provides a replica's RPC handler at its head.
+ */
 import assert from 'node:assert/strict'
 import { blockFromRlp } from '#chain/block/block-rlp.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
@@ -18,15 +20,15 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import '#test/support/core.ts'
 
 export interface ExecutedChain {
-  /** Of its store. */
+  /** The key-value database behind the store. */
   readonly kv: KeyValue
-  /** @param isFinal the block is safe and finalized at once; otherwise no block is */
+  /** Executes a block. @param isFinal marks it safe and finalized immediately; otherwise no block is */
   add(block: RlpItem, isFinal: boolean): void
-  /** At the head of this moment. */
+  /** Creates an RPC handler at the current head. */
   answerer(): Answerer
 }
 
-/** @param genesisText in geth's format */
+/** Creates a chain that has only its genesis block. @param genesisText a genesis file in geth's format */
 export function createExecutedChain(genesisText: string): ExecutedChain {
   const genesis = parseGenesis(genesisText)
   const { config } = genesis

@@ -1,5 +1,5 @@
 /**
- * Replays the recorded exchanges of execution-apis for all methods that a replica answers. The store is built
+ * Replays the recorded exchanges of execution-apis for all methods that a replica serves. The store is built
  * by executing the suite's own chain. `npm run conformance` runs the same files against real processes.
  */
 import assert from 'node:assert/strict'
@@ -15,7 +15,7 @@ import { SUITE, suiteAnswerer } from './suite-answerer.ts'
 const FILES_MIN = 80
 
 test(
-  'recorded exchanges of execution-apis are answered as recorded',
+  'a replica returns the recorded responses of execution-apis',
   needs('execution-apis', 'execution-apis-schema'),
   async (t) => {
     const { answer } = suiteAnswerer()
@@ -24,7 +24,7 @@ test(
         const got = await answer(utf8(request), { signal: new AbortController().signal })
         assert.ok('items' in got)
         const [item] = got.items
-        // There is no master to ask about unknown transactions, so use the replica's own answer.
+        // There is no master to query for unknown transactions, so use the replica's own response.
         if (item?.kind === 'answered') return item.json
         if (item?.kind === 'encoded') return fromUtf8(joinParts(item.parts))
         return item?.kind === 'forward' ? item.otherwise : assert.fail(JSON.stringify(item))

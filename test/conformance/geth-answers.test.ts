@@ -1,8 +1,10 @@
 /**
- * Answers of geth 1.17.8 for cases that the recorded suite lacks: odd envelopes, wrong parameters, failing
- * calls and overrides. Error messages must match too. A line `<! ` holds our answer where it differs on
- * purpose, and the comment above gives the reason. `RECORD=http://host:port` records all answers again. It
- * needs an archive geth on the suite's chain, with the last forkchoice applied.
+ * Compares a replica with recorded responses of geth 1.17.8, for cases that execution-apis lacks: unusual
+ * envelopes, invalid parameters, failing calls and overrides. Error messages must match too.
+ *
+ * A line that starts with `<! ` holds our response where it differs on purpose, and the comment above it
+ * gives the reason. `RECORD=http://host:port` records all responses again. That needs an archive geth on the
+ * suite's chain, with the last forkchoice applied.
  */
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
@@ -18,12 +20,12 @@ import { needs } from '#test/support/needs.ts'
 import { suiteAnswerer } from './suite-answerer.ts'
 
 const file = join(import.meta.dirname, 'testdata', 'geth-1.17.8.io')
-/** Marks a large answer, which is stored as a digest of its JSON with sorted keys. */
+/** Marks a large response, which is stored as a digest of its JSON with sorted keys. */
 const DIGEST = 'sha256 '
 const TEXT_MAX = 2_000
 const RECORD = process.env['RECORD']
 
-test('odd requests get the same answers as from geth 1.17.8', needs('execution-apis'), async (t) => {
+test('unusual requests get the same responses as from geth 1.17.8', needs('execution-apis'), async (t) => {
   if (RECORD !== undefined) await record(RECORD)
   const handle = createAnswerHttp({
     answerer: suiteAnswerer(),

@@ -1,6 +1,6 @@
 /**
- * Tests the runner with geth, from which the suite was recorded. All of geth's answers on the same chain must
- * pass.
+ * Validates the conformance runner against geth, from which the suite was recorded. On the same chain, all of
+ * geth's responses must pass.
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'

@@ -1,4 +1,4 @@
-/** Starts an unmodified geth with the suite's chain and its last forkchoice. */
+/** Starts an unmodified geth on the conformance suite's chain, with its last forkchoice applied. */
 import { randomBytes } from 'node:crypto'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

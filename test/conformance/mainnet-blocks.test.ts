@@ -4,10 +4,14 @@ import { needs, testData } from '#test/support/needs.ts'
 import { runBlocks } from '#test/conformance/runner/blocks.ts'
 import { blockFiles } from '#test/conformance/runner/recorded-block.ts'
 
-test('recorded blocks from Frontier to Osaka give what their headers say', needs('mainnet-blocks'), () => {
-  const dir = testData('mainnet-blocks')
-  const { passed } = runBlocks({ dir, files: blockFiles(dir) }, (file, verdict) =>
-    assert.deepEqual({ file, ...verdict }, { file, kind: 'passed' }),
-  )
-  assert.ok(passed >= 56)
-})
+test(
+  'executing recorded mainnet blocks from Frontier to Osaka reproduces their headers',
+  needs('mainnet-blocks'),
+  () => {
+    const dir = testData('mainnet-blocks')
+    const { passed } = runBlocks({ dir, files: blockFiles(dir) }, (file, verdict) =>
+      assert.deepEqual({ file, ...verdict }, { file, kind: 'passed' }),
+    )
+    assert.ok(passed >= 56)
+  },
+)

@@ -1,4 +1,7 @@
-/** `--block-history` on the conformance chain, which has every fork, ommers, and receipts with state roots. Time is virtual. */
+/**
+ * Tests block backfill (`--block-history`) in virtual time on the conformance chain, which has every fork,
+ * ommers, and receipts with state roots.
+ */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -32,7 +35,10 @@ let executed: ReturnType<typeof suiteChain> | undefined
 type Lie = (json: string, method: string) => string
 const truth: Lie = (json) => json
 
-/** A store that begins at the chain's last block. A client takes BLOCK_MS for each block. */
+/**
+ * Creates a store that starts at the chain's last block. The execution client takes BLOCK_MS to return each
+ * block.
+ */
 function attached() {
   const chain = (executed ??= suiteChain())
   const whole = openStore(chain.kv, { compress })
@@ -66,7 +72,7 @@ function attached() {
     }
   return {
     ...{ kv, store, board, clock, start, whole: chain.kv },
-    /** One life of a replica. Gives the last values of its gauges. */
+    /** Runs the replica from start to stop, and returns the last values of its gauges. */
     async live(
       ms: number,
       {
@@ -103,7 +109,10 @@ function attached() {
   }
 }
 
-/** The rows of `bodies` also say where a block came from, so the decoded blocks stand for them. */
+/**
+ * Reads a store's chain for comparison. Rows of `bodies` also record a block's source, so decoded blocks are
+ * compared instead.
+ */
 function chainOf(kv: KeyValue) {
   const { headers, blockHashes, hashes, transactions, receipts, logs, postings } = dumpTables(kv)
   const snapshot = openStore(kv, { compress }).snapshot()
@@ -113,7 +122,7 @@ function chainOf(kv: KeyValue) {
 }
 
 test(
-  'copied in many lives, from a client that names wrong senders, blocks and index equal those that were executed',
+  'backfill across restarts yields the same blocks and index as execution, even if the client reports wrong senders',
   skip,
   async () => {
     const { kv, whole, live } = attached()
@@ -124,7 +133,7 @@ test(
 )
 
 test(
-  'the copy keeps to its share of the time, its blocks and the disk, and begins again with its store',
+  'backfill respects its duty cycle, block limit and free disk space, and starts over with its store',
   skip,
   async () => {
     const { store, board, clock, start, live } = attached()
@@ -158,14 +167,18 @@ const LIES: Readonly<Record<string, Lie>> = {
   'list of receipts': (json, method) => (method === 'eth_getBlockReceipts' ? '{"result":[]}' : json),
 }
 for (const [what, lie] of Object.entries(LIES))
-  test(`a changed ${what} stops the copy, until another master gives the right one`, skip, async () => {
-    const { kv, whole, live } = attached()
-    assert.ok((await live(7_000, { lies: [lie] })).oldest > 0)
-    await live(8_000, { lies: [lie, truth] })
-    assert.deepEqual(chainOf(kv), chainOf(whole))
-  })
+  test(
+    `backfill stops at a tampered ${what} until another master returns the correct one`,
+    skip,
+    async () => {
+      const { kv, whole, live } = attached()
+      assert.ok((await live(7_000, { lies: [lie] })).oldest > 0)
+      await live(8_000, { lies: [lie, truth] })
+      assert.deepEqual(chainOf(kv), chainOf(whole))
+    },
+  )
 
-/** A replica that takes older blocks from another one. */
+/** Creates a replica that backfills from another replica. */
 function taking(give: (hash: Uint8Array) => OlderBlock) {
   const taker = attached()
   const call = async () => askingState(answeringState({ older: ({ hash }) => give(hash) }))
@@ -174,7 +187,7 @@ function taking(give: (hash: Uint8Array) => OlderBlock) {
 }
 
 test(
-  'a replica waits for the one that copies, and asks a client only for blocks that will not come',
+  'a replica waits for a backfilling peer, and queries an execution client only for blocks that the peer will not have',
   skip,
   async () => {
     const giver = attached()
@@ -188,7 +201,7 @@ test(
   },
 )
 
-test('a replica proves the blocks of another replica too', skip, async () => {
+test('backfill also verifies blocks from another replica', skip, async () => {
   const giver = attached()
   await giver.live(8_000)
   let first: OlderBlock | undefined

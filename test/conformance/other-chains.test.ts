@@ -4,14 +4,10 @@ import { needs, testData } from '#test/support/needs.ts'
 import { runBlocks } from '#test/conformance/runner/blocks.ts'
 import { blockFiles } from '#test/conformance/runner/recorded-block.ts'
 
-test(
-  'recorded blocks of the OP stack and of Polygon give what their headers say',
-  needs('other-chains'),
-  () => {
-    const dir = testData('other-chains')
-    const { passed } = runBlocks({ dir, files: blockFiles(dir) }, (file, verdict) =>
-      assert.notEqual(verdict.kind, 'failed', `${file}: ${JSON.stringify(verdict)}`),
-    )
-    assert.ok(passed >= 22)
-  },
-)
+test('recorded OP Stack and Polygon blocks reproduce their headers', needs('other-chains'), () => {
+  const dir = testData('other-chains')
+  const { passed } = runBlocks({ dir, files: blockFiles(dir) }, (file, verdict) =>
+    assert.notEqual(verdict.kind, 'failed', `${file}: ${JSON.stringify(verdict)}`),
+  )
+  assert.ok(passed >= 22)
+})

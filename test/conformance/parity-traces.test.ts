@@ -1,4 +1,4 @@
-/** Parity's trace_… methods on the chain of the recorded suite, against what other methods say of it. */
+/** Cross-checks Parity's `trace_*` methods against other methods, on the chain of the conformance suite. */
 import assert from 'node:assert/strict'
 import test, { before } from 'node:test'
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
@@ -41,7 +41,7 @@ async function ask(method: string, ...params: readonly unknown[]): Promise<unkno
 }
 const quantity = (value: number): string => `0x${value.toString(16)}`
 
-test('the state diffs of a block lead from its parent’s balances to its own', needed, async () => {
+test('the state diffs of a block transform its parent’s balances into its own', needed, async () => {
   let compared = 0
   for (let number = 40; number <= HEAD; number++) {
     const at = quantity(number)
@@ -77,22 +77,26 @@ test('the state diffs of a block lead from its parent’s balances to its own', 
   assert.ok(compared > 50, `${compared} balances`)
 })
 
-test('a block’s traces are those of its transactions, and the filter finds them', needed, async () => {
-  const traces = (await ask('trace_block', quantity(HEAD))) as readonly Json[]
-  const hashes = [...new Set(traces.map(({ transactionHash }) => transactionHash))]
-  const single = await Promise.all(hashes.map((hash) => ask('trace_transaction', hash)))
-  assert.deepEqual(single.flat(), traces)
-  const [first] = traces as readonly { readonly action: Json }[]
-  const from = first?.action['from']
-  const found = await ask('trace_filter', { fromBlock: quantity(HEAD), fromAddress: [from] })
-  assert.deepEqual(
-    found,
-    traces.filter(({ action }) => (action as Json)['from'] === from),
-  )
-  assert.deepEqual(await ask('trace_get', hashes[0], []), traces[0])
-})
+test(
+  'the traces of a block equal those of its transactions, and trace_filter finds them',
+  needed,
+  async () => {
+    const traces = (await ask('trace_block', quantity(HEAD))) as readonly Json[]
+    const hashes = [...new Set(traces.map(({ transactionHash }) => transactionHash))]
+    const single = await Promise.all(hashes.map((hash) => ask('trace_transaction', hash)))
+    assert.deepEqual(single.flat(), traces)
+    const [first] = traces as readonly { readonly action: Json }[]
+    const from = first?.action['from']
+    const found = await ask('trace_filter', { fromBlock: quantity(HEAD), fromAddress: [from] })
+    assert.deepEqual(
+      found,
+      traces.filter(({ action }) => (action as Json)['from'] === from),
+    )
+    assert.deepEqual(await ask('trace_get', hashes[0], []), traces[0])
+  },
+)
 
-test('calls that are traced together see what those before them did', needed, async () => {
+test('calls that are traced together see the effects of the preceding calls', needed, async () => {
   const [from, to] = [`0x${'7'.repeat(40)}`, `0x${'8'.repeat(40)}`]
   const traces = (await ask('trace_block', quantity(HEAD))) as readonly { readonly action: Json }[]
   const sender = traces[0]?.action['from']
@@ -106,7 +110,7 @@ test('calls that are traced together see what those before them did', needed, as
   assert.deepEqual(second?.stateDiff[to]?.balance, { '+': '0x3' })
 })
 
-test('the vmTrace of each transaction follows from its struct logs, under all forks', needed, async () => {
+test('the vmTrace of each transaction matches its struct logs on all forks', needed, async () => {
   let steps = 0
   for (let number = 3; number <= HEAD; number += 3) {
     const replayed = await ask('trace_replayBlockTransactions', quantity(number), ['vmTrace', 'trace'])

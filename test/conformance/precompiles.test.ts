@@ -46,13 +46,17 @@ test(
   },
 )
 
-test('native code changes no outcome, for the vectors and for random inputs', needs('precompiles'), () => {
-  comparePrecompiles({ dir, files: vectorFiles(dir), vectors: 'cheap', inputs: 500 }, (name, verdict) => {
-    if (verdict.kind === 'failed') assert.fail(`${name}: ${verdict.why}`)
-  })
-})
+test(
+  'native precompiles give the same outcomes as WebAssembly, for the vectors and for random inputs',
+  needs('precompiles'),
+  () => {
+    comparePrecompiles({ dir, files: vectorFiles(dir), vectors: 'cheap', inputs: 500 }, (name, verdict) => {
+      if (verdict.kind === 'failed') assert.fail(`${name}: ${verdict.why}`)
+    })
+  },
+)
 
-test('the addon answers each precompile, and secp256k1 answers ecrecover', {
+test('the addon handles each precompile, and secp256k1 handles ecrecover', {
   ...needs('precompiles'),
   ...NATIVE,
 }, () => {
@@ -63,8 +67,8 @@ test('the addon answers each precompile, and secp256k1 answers ecrecover', {
   }
 })
 
-// A pool stays once it is started, so this sees the pools of the tests above too.
-test('no precompile starts a pool of threads, which would take the cores of light calls', {
+// A thread pool persists once started, so this also detects pools from the tests above.
+test('no precompile starts a thread pool, which would take CPU from light calls', {
   ...needs('precompiles'),
   ...NATIVE,
 }, () => {
@@ -73,7 +77,7 @@ test('no precompile starts a pool of threads, which would take the cores of ligh
   assert.equal(threads(), THREADS_AT_START)
 })
 
-/** Spoils the way's answer, and looks whether the call's output changes. */
+/** Corrupts the implementation's output, and checks whether the call's output changes. */
 function isAnsweredBy(way: NativeCode | undefined, one: Case): boolean {
   assert.ok(way !== undefined, 'the native code loads')
   const spoiled: NativeCode = { precompile: (...given) => Math.min(way.precompile(...given), 4) }

@@ -30,7 +30,7 @@ interface Proof {
   }[]
 }
 
-/** Sends requests to an answerer in this process. */
+/** Sends requests to an RPC handler in this process. */
 function client() {
   const { answer } = suiteAnswerer()
   return async (
@@ -50,7 +50,7 @@ function client() {
 const rlpOfQuantity = (text: string): Uint8Array => trimZeros(bigintTo(BigInt(text), 32))
 
 test(
-  'each block’s proofs lead from its state root to the values of the other methods',
+  'eth_getProof verifies against each block’s state root and matches the values of the other methods',
   needs('execution-apis'),
   async () => {
     const ask = client()
@@ -119,34 +119,38 @@ test(
   },
 )
 
-test('invalid requests for proofs get geth’s error messages', needs('execution-apis'), async () => {
-  const ask = client()
-  const refusal = async (...params: unknown[]): Promise<string> => {
-    const { error } = await ask('eth_getProof', params)
-    return error === undefined ? 'answered' : `${error.code} ${error.message}`
-  }
-  assert.equal(await refusal(ABSENT), '-32602 missing value for required argument 1')
-  assert.equal(
-    await refusal(ABSENT, 'x', 'latest'),
-    '-32602 invalid argument 1: json: cannot unmarshal string into Go value of type []string',
-  )
-  assert.equal(
-    await refusal(ABSENT, [7], 'latest'),
-    '-32602 invalid argument 1: json: cannot unmarshal number into Go value of type string',
-  )
-  assert.equal(await refusal(ABSENT, ['0xzz'], 'latest'), '-32602 invalid hex in storage key: "0xzz"')
-  assert.equal(
-    await refusal(ABSENT, [`0x${'0'.repeat(66)}`], 'latest'),
-    `-32602 storage key too long (want at most 32 bytes): "0x${'0'.repeat(66)}"`,
-  )
-  assert.equal(
-    await refusal(
-      ABSENT,
-      Array.from({ length: 1_025 }, () => '0x0'),
-      'latest',
-    ),
-    '-32602 too many storage keys requested (max 1024, got 1025)',
-  )
-  assert.equal(await refusal(ABSENT, [], '0x100'), '-32000 header not found')
-  assert.equal(await refusal(ABSENT, ['', '1', '0X2'], 'latest'), 'answered')
-})
+test(
+  'eth_getProof rejects invalid requests with geth’s error messages',
+  needs('execution-apis'),
+  async () => {
+    const ask = client()
+    const refusal = async (...params: unknown[]): Promise<string> => {
+      const { error } = await ask('eth_getProof', params)
+      return error === undefined ? 'answered' : `${error.code} ${error.message}`
+    }
+    assert.equal(await refusal(ABSENT), '-32602 missing value for required argument 1')
+    assert.equal(
+      await refusal(ABSENT, 'x', 'latest'),
+      '-32602 invalid argument 1: json: cannot unmarshal string into Go value of type []string',
+    )
+    assert.equal(
+      await refusal(ABSENT, [7], 'latest'),
+      '-32602 invalid argument 1: json: cannot unmarshal number into Go value of type string',
+    )
+    assert.equal(await refusal(ABSENT, ['0xzz'], 'latest'), '-32602 invalid hex in storage key: "0xzz"')
+    assert.equal(
+      await refusal(ABSENT, [`0x${'0'.repeat(66)}`], 'latest'),
+      `-32602 storage key too long (want at most 32 bytes): "0x${'0'.repeat(66)}"`,
+    )
+    assert.equal(
+      await refusal(
+        ABSENT,
+        Array.from({ length: 1_025 }, () => '0x0'),
+        'latest',
+      ),
+      '-32602 too many storage keys requested (max 1024, got 1025)',
+    )
+    assert.equal(await refusal(ABSENT, [], '0x100'), '-32000 header not found')
+    assert.equal(await refusal(ABSENT, ['', '1', '0X2'], 'latest'), 'answered')
+  },
+)

@@ -1,6 +1,6 @@
 /**
- * Replays recorded simulations of geth 1.17.8 (`geth-streams/simulations`). Unlike in the suite of execution-apis, error
- * messages count.
+ * Replays recorded `eth_simulateV1` calls of geth 1.17.8 (`geth-streams/simulations`). Unlike in
+ * execution-apis, error messages must match too.
  */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
@@ -20,7 +20,7 @@ interface Step {
   readonly got?: readonly (readonly [connection: string, message: unknown])[]
 }
 
-test('recorded simulations are answered as geth 1.17.8 answered them', needs('geth-streams'), async (t) => {
+test('recorded simulations return the same responses as geth 1.17.8', needs('geth-streams'), async (t) => {
   const genesis = readFileSync(join(STREAMS, 'genesis.json'), 'utf8')
   const folder = join(STREAMS, 'simulations')
   for (const file of readdirSync(folder)) {

@@ -1,4 +1,4 @@
-/** A replica's answerer on the chain of the recorded suite. */
+/** Creates a replica's RPC handler on the chain of the execution-apis suite. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { decodeRlpAt } from '#chain/codec/rlp.ts'

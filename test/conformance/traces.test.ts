@@ -1,4 +1,7 @@
-/** Traces against those of geth 1.17.8: its own vectors, and recorded answers of its debug_trace… methods. */
+/**
+ * Compares our traces with those of geth 1.17.8: its own test vectors, and recorded responses of its
+ * `debug_trace*` methods.
+ */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -23,7 +26,7 @@ interface Step {
   readonly got?: readonly (readonly [connection: string, message: object])[]
 }
 
-test('the tracers give what geth’s own vectors expect', needs('geth-traces'), () => {
+test('the tracers pass geth’s test vectors', needs('geth-traces'), () => {
   const failures: string[] = []
   const files = traceFiles(VECTORS)
   const { passed } = runTraces({ dir: VECTORS, files }, (file, verdict) => {
@@ -34,7 +37,7 @@ test('the tracers give what geth’s own vectors expect', needs('geth-traces'), 
 })
 
 for (const name of SCENARIOS)
-  test(`debug_trace… answers like geth: ${name}`, needs('geth-streams'), async (t) => {
+  test(`debug_trace* matches geth: ${name}`, needs('geth-streams'), async (t) => {
     const { steps } = JSON.parse(readFileSync(join(STREAMS, 'traces', `trace-${name}.json`), 'utf8')) as {
       readonly steps: readonly Step[]
     }
@@ -54,13 +57,13 @@ for (const name of SCENARIOS)
     }
   })
 
-/** geth takes an unknown name for JavaScript, which is refused here. */
+/** Detects a JavaScript tracer. geth treats any unknown tracer name as JavaScript, which Drover rejects. */
 function isScript(answer: unknown): boolean {
   const { error } = answer as { readonly error?: { readonly message: string } }
   return error?.message.startsWith('tracers in JavaScript are not supported') === true
 }
 
-/** Undefined for what a client answers in the replica's place. */
+/** Returns the replica's response, or undefined if the request would be forwarded to an execution client. */
 async function answerTo({ answer }: Answerer, request: object): Promise<unknown> {
   const got = await answer(utf8(JSON.stringify(request)), { signal: new AbortController().signal })
   assert.ok('items' in got)

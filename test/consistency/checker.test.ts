@@ -27,7 +27,7 @@ const CASES: readonly (readonly [string, Violation | undefined, ...(Entry | Entr
   ],
   ['a head below a notification', 'stepsBack', told(six), asks(latest(five))],
   ['a late notification', undefined, asks(latest(six)), told(five), asks(latest(six))],
-  ['a reorganisation', undefined, asks(latest(six)), asks(latest(sibling)), asks(latest(sibling))],
+  ['a reorg', undefined, asks(latest(six)), asks(latest(sibling)), asks(latest(sibling))],
   [
     'the old branch after the new one',
     'stepsBack',
@@ -91,7 +91,7 @@ const CASES: readonly (readonly [string, Violation | undefined, ...(Entry | Entr
 ]
 
 for (const [name, expected, ...history] of CASES)
-  test(`${name} counts as ${expected ?? 'right'}`, () => {
+  test(`HistoryChecker classifies ${name} as ${expected ?? 'valid'}`, () => {
     const checker = new HistoryChecker()
     for (const entry of history.flat()) checker.take(entry)
     const { counts } = checker.verdict()

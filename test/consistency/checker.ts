@@ -1,31 +1,40 @@
 /**
- * Judges a history of requests and answers, entry by entry. It reads no header, so it fits any JSON-RPC endpoint. All
- * clients count as one: an answer is compared with all that any client had received before the request was sent.
- * It assumes that the chain never goes to a shorter branch, or back to a head that it has left.
+ * A consistency checker for a history of JSON-RPC requests and responses. It reads no HTTP headers, so it
+ * works with any endpoint.
+ *
+ * All clients count as one session: a response is compared with everything that any client had received
+ * before the request was sent. The checker assumes that the chain never reorgs to a shorter branch, or back
+ * to a head that it has left.
  */
 export interface Block {
   readonly number: number
   readonly hash: string
 }
 
-/** One call and its result. Null: the endpoint denies the block, by `null` or by an error that clients do not retry. */
+/**
+ * One call and its result. Null means that the endpoint denied the block, with `null` or with an error that
+ * clients do not retry.
+ */
 export type Said =
   | { readonly of: 'number'; readonly number: number }
   | { readonly of: 'latest' | 'finalized'; readonly block: Block | null }
   | { readonly of: 'byNumber' | 'byHash'; readonly asked: Block; readonly block: Block | null }
-  /** Of one account, at `latest` or at the number of a block that was shown. */
+  /** The balance of one account, at `latest` or at the number of a block that was returned earlier. */
   | { readonly of: 'balance'; readonly asked?: Block; readonly value: string | null }
-  /** The number of its logs, asked for by its hash. */
+  /** The number of logs in a block, requested by its hash. */
   | { readonly of: 'logs'; readonly asked: Block; readonly value: string | null }
 
-/** The order of the entries is the order in time. A client has one request under way. */
+/**
+ * An event of the history. Entries are in chronological order, and each client has at most one request in
+ * flight.
+ */
 export type Entry =
   | { readonly kind: 'sent' | 'failed' | 'subscribing'; readonly client: number }
   | { readonly kind: 'answered'; readonly client: number; readonly said: readonly Said[] }
   | { readonly kind: 'notified'; readonly client: number; readonly block: Block }
-  /** What a reference node says of a block. */
+  /** A fact about a block, according to the reference node. */
   | { readonly kind: 'truth'; readonly hash: string; readonly fact: Fact; readonly value: string }
-  /** At the end, the reference has another block at that height. */
+  /** At the end of the run, the reference node has another block at that height. */
   | { readonly kind: 'removed'; readonly hash: string }
 
 export type Fact = 'number' | 'balance' | 'logs'
@@ -37,11 +46,11 @@ export interface Verdict {
   readonly counts: Readonly<
     Record<Violation | 'requests' | 'answers' | 'failed' | 'notifications' | 'blocks', number>
   >
-  /** The first of each kind. */
+  /** The first violation of each kind. */
   readonly violations: readonly string[]
 }
 
-/** What the clients know at one moment. */
+/** What the clients have observed up to some point in the history. */
 interface Known {
   readonly entry: number
   readonly number: number
@@ -50,7 +59,7 @@ interface Known {
 }
 
 export class HistoryChecker {
-  /** Every block that was shown, and those between them. */
+  /** Every block that an endpoint has returned, and the blocks between them. */
   readonly blocks = new Map<string, Block>()
   readonly counts = {
     requests: 0,
@@ -69,20 +78,20 @@ export class HistoryChecker {
     head: undefined,
   }
   readonly #sent = new Map<number, Known>()
-  /** For each head, the entry from which on a later head is known. */
+  /** For each head, the index of the entry at which a later head became known. */
   readonly #leftAt = new Map<string, number>()
   readonly #facts = new Map<string, Set<string>>()
-  /** The same for a block and another one at its height. */
+  /** For each block, the index of the entry at which another block at its height became known. */
   readonly #replacedAt = new Map<string, number>()
   readonly #heights = new Map<number, { readonly hash: string; readonly entry: number }>()
   readonly #subscriptions = new Map<number, { readonly entry: number; last?: Block }>()
-  /** The entries with denials by hash. They are right if the block has left the chain. */
+  /** The entries that denied a block by hash. They are correct if the block has been reorged out. */
   readonly #denied = new Map<string, number[]>()
-  /** Balances by the block number that was asked for. */
+  /** The observed balances, by requested block number. */
   readonly #balances = new Map<number, Set<string>>()
   readonly #first = new Map<Violation, string>()
 
-  /** The newest head that a client has seen. */
+  /** Returns the latest head that any client has seen. */
   head(): Block | undefined {
     return this.#now.head
   }
@@ -109,7 +118,7 @@ export class HistoryChecker {
     }
   }
 
-  /** At the end of the history. */
+  /** Runs the final checks and returns the result. Call it at the end of the history. */
   verdict(): Verdict {
     for (const hash of this.#denied.keys()) this.#blameDenials(hash, Infinity)
     this.#judgeBalances()
@@ -149,14 +158,17 @@ export class HistoryChecker {
     for (const one of said) this.#read(one, before)
   }
 
-  /** A notification may be late, but not older than its subscription. What it shows must be there for later requests. */
+  /**
+   * Checks a notification. It may be late, but not older than its subscription, and its block must be
+   * available to later requests.
+   */
   #notified({ client, block }: Entry & { kind: 'notified' }): void {
     const { entry = 0, last } = this.#subscriptions.get(client) ?? {}
     this.counts.notifications++
     if ((this.#leftAt.get(block.hash) ?? Infinity) < entry)
       this.#violate(
         'stepsBack',
-        `a subscription tells block ${block.number}, which was passed before it began`,
+        `a subscription delivered block ${block.number}, which was superseded before it started`,
       )
     if (last && last.hash !== block.hash && !this.#leftAt.has(last.hash))
       this.#leftAt.set(last.hash, this.#now.entry)
@@ -191,7 +203,7 @@ export class HistoryChecker {
     }
   }
 
-  /** An answer says that this block is on the chain. */
+  /** Checks a response that places this block on the canonical chain. */
   #onChain({ number, hash }: Block, of: Said['of'], before: Known): void {
     this.#blameDenials(hash, before.entry)
     const other = this.#heights.get(number)
@@ -209,7 +221,10 @@ export class HistoryChecker {
     if (length > 0) this.#violate('shownButUnknown', `block ${hash} is denied`, length)
   }
 
-  /** A balance at a number is that of some block at this height. A block with an unknown balance excuses any. */
+  /**
+   * Checks that each balance by number matches some block at that height. A block with an unknown balance
+   * matches any value.
+   */
   #judgeBalances(): void {
     const heights = Map.groupBy(this.blocks.values(), ({ number }) => number)
     for (const [number, values] of this.#balances)
@@ -234,7 +249,7 @@ export class HistoryChecker {
     this.#fact(block.hash, 'number', String(block.number))
   }
 
-  /** A block's hash fixes all else about it. */
+  /** Records a fact about a block. Its hash determines all its facts, so a second value is a violation. */
   #fact(hash: string, fact: Fact, value: string): void {
     const key = `${fact} of ${hash}`
     const values = this.#facts.get(key) ?? new Set()

@@ -1,4 +1,7 @@
-/** Many clients that ask as fast as they can, and an auditor that asks a reference node about each block that they see. */
+/**
+ * Generates a history for the consistency checker: many clients send requests as fast as they can, and an
+ * auditor looks up each block that they see on a reference node.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answer, type RpcAnswer } from '#test/support/json-rpc.ts'
 import { type Block, type Entry, HistoryChecker, type Said, type Verdict } from './checker.ts'
@@ -11,14 +14,14 @@ const RETRIED: readonly (number | undefined)[] = [-32005, -32002]
 
 export interface ClientsOptions {
   readonly urls: readonly string[]
-  /** Each fourth client uses these. Default: those of HTTP. */
+  /** Every fourth client uses these URLs. They default to the HTTP URLs. */
   readonly webSocketUrls?: readonly string[] | undefined
-  /** A node that has each block before the endpoints, and keeps those that leave the chain. */
+  /** A node that receives each block before the endpoints do, and keeps reorged blocks. */
   readonly reference: string
-  /** Its balance should change in most blocks. */
+  /** The account to query. Its balance should change in most blocks. */
   readonly account: string
   readonly clients: number
-  /** Balances in a batch; 4 by default. A long batch gives the head time to move in its middle. */
+  /** Balance calls per batch; 4 by default. A long batch gives the head time to move while it runs. */
   readonly balances?: number
   readonly pauseMs?: number
   readonly record?: ((entry: Entry) => void) | undefined
@@ -28,7 +31,7 @@ type Question = readonly [method: string, params: readonly unknown[], read: (res
 
 export class Clients {
   readonly checker = new HistoryChecker()
-  /** Why the newest request failed. */
+  /** The reason for the latest failed request. */
   failure = ''
   readonly #options: ClientsOptions
   readonly #audited = new Set<string>()
@@ -84,7 +87,7 @@ export class Clients {
     way.close()
   }
 
-  /** During the run, because a node soon forgets the state of a block. */
+  /** Audits blocks during the run, because a node soon prunes their state. */
   async #keepAuditing(): Promise<void> {
     for (; !this.#isOver; await sleep(AUDIT_MS)) await this.#audit()
   }
@@ -100,7 +103,7 @@ export class Clients {
       ])
       const block = blockIn(whole)
       if (block === null) continue
-      // A reorganisation brings blocks that were never the head.
+      // A reorg adds blocks that were never the head.
       this.#firstNumber ??= block.number
       if (block.number >= this.#firstNumber) hashes.add((whole as { parentHash: string }).parentHash)
       this.#audited.add(hash)
@@ -110,7 +113,10 @@ export class Clients {
     }
   }
 
-  /** Null also if the reference cannot be reached: a block that it never confirms is a violation. */
+  /**
+   * Queries the reference node. Returns null also if it is unreachable, and a block that it never confirms is
+   * a violation.
+   */
   async #refer(method: string, ...params: unknown[]): Promise<unknown> {
     return (await answer(this.#options.reference, method, params).catch(() => undefined))?.result ?? null
   }
@@ -123,7 +129,7 @@ const tagged = (of: 'latest' | 'finalized'): Question => [
   (result) => ({ of, block: blockIn(result) }),
 ]
 
-/** @param asked the newest head that any client has seen */
+/** Chooses the calls of the next request. @param asked the latest head that any client has seen */
 function questionsAt(
   turn: number,
   { account, balances = 4 }: ClientsOptions,
@@ -184,7 +190,10 @@ function questionsAt(
   }
 }
 
-/** Undefined if a call has no answer, or an error that clients retry. */
+/**
+ * Converts responses to observations. Returns undefined if a call has no response, or an error that clients
+ * retry.
+ */
 function saidIn(answers: readonly RpcAnswer[], questions: readonly Question[]): Said[] | undefined {
   const byId = new Map(answers.map((one) => [one.id, one]))
   if (questions.some((_, id) => !byId.has(id) || RETRIED.includes(byId.get(id)?.error?.code)))

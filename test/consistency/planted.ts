@@ -1,4 +1,7 @@
-/** Spoils one late answer of a clean history at a time. A checker that does not object has proven nothing. */
+/**
+ * Tests the consistency checker itself: corrupts one response near the end of a clean history at a time, and
+ * expects the checker to report it.
+ */
 import { type Entry, HistoryChecker, type Said, type Violation } from './checker.ts'
 
 type Spoil = (said: Said) => Said | false
@@ -41,7 +44,7 @@ const PLANTS: readonly (readonly [
     (said) => said.of === 'balance' && { ...said, value: `${said.value}1` },
   ],
   [
-    'a log too many',
+    'an extra log',
     'invented',
     'single',
     (said) => said.of === 'logs' && said.value !== null && { ...said, value: `${Number(said.value) + 1}` },

@@ -1,16 +1,21 @@
-/** How a client of the history reaches the endpoints: in turn, without stickiness, and with no special header. */
+/**
+ * HTTP and WebSocket transports for the clients of a consistency test. They use the endpoints round-robin,
+ * without sticky sessions or special headers.
+ */
 import { Agent, request } from 'node:http'
 import { scaled } from '#test/support/wait.ts'
 
 const ANSWER_MS_MAX = scaled(40_000)
 
 export interface Way {
-  /** One at a time. Undefined if the connection fails, or no JSON comes in time. */
+  /**
+   * Sends one request at a time. Resolves to undefined if the connection fails or no JSON arrives in time.
+   */
   send(body: string): Promise<unknown>
   close(): void
 }
 
-/** Each request goes to the next URL. */
+/** Creates a transport that sends each request to the next URL. */
 export function overHttp(urls: readonly string[], first: number): Way {
   const agent = new Agent({ keepAlive: true, timeout: ANSWER_MS_MAX })
   const targets = urls.map((url) => new URL(url))
@@ -33,7 +38,7 @@ export function overHttp(urls: readonly string[], first: number): Way {
   }
 }
 
-/** Each connection goes to the next URL, and subscribes to new heads. */
+/** Creates a transport that opens each connection to the next URL and subscribes to new heads. */
 export function overWebSocket(
   urls: readonly string[],
   first: number,
@@ -79,6 +84,6 @@ function parsed(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch {
-    return undefined // a page of the balancer, or a body that broke off
+    return undefined // an error page from the load balancer, or a truncated body
   }
 }

@@ -53,7 +53,7 @@ export function askBoth(urls: Urls, sides: readonly string[], more?: Deviations)
     const worst = (kind: Outcome['kind']): Outcome | undefined => outcomes.find((one) => one.kind === kind)
     return worst('different') ?? worst('allowed') ?? { kind: 'same' }
   }
-  /** Retries while the node answers that it is overloaded. */
+  /** Retries while the node responds that it is overloaded. */
   const patient = async (by: By, text: string): Promise<unknown> => {
     for (let tries = 0; ; tries++) {
       const answer = parsed(await endpoints[by].ask(text))

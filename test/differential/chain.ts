@@ -18,7 +18,7 @@ import { OpDevnet } from '#test/e2e/chains/op-devnet.ts'
 const HEAD_WAIT_MS = 60_000
 const REORG_EVERY = 15
 const REORG_DEPTH = 3
-/** Depths of the last reorganisations, which stay above the finalized block. */
+/** Depths of the final reorgs, which stay above the finalized block. */
 const LAST_REORGS = [2, 5]
 /** Added to the chain's length, so that the replica keeps the state of every block. */
 const HORIZON_OVER = 128
@@ -34,7 +34,7 @@ export async function startJudgedCluster(options: {
   readonly seed: number | string
   readonly blocks: number
   readonly fork: 'osaka' | 'amsterdam' | 'op-stack'
-  /** The chain was never told what is safe or final. */
+  /** If true, no block is ever marked safe or finalized. */
   readonly isYoung?: boolean
 }): Promise<JudgedCluster> {
   Wallet.gasScale = options.fork === 'amsterdam' ? 5n : 1n
@@ -50,7 +50,7 @@ export async function startJudgedCluster(options: {
     await net.stop()
   }
   try {
-    if (node === undefined) throw new Error('a devnet has a node')
+    if (node === undefined) throw new Error('the devnet has no node')
     while (mixed.chain.length < options.blocks) {
       await mixed.block(net)
       if (mixed.chain.length % REORG_EVERY === 0) await mixed.reorg(net, REORG_DEPTH)
@@ -64,8 +64,8 @@ export async function startJudgedCluster(options: {
     })
     const urls = { geth: node.http, replica: cluster.replicas[0]?.url ?? '', gateway: cluster.gateway.url }
     await inStep(urls, options)
-    // The cluster sees these blocks being reorganised away. It keeps them until their numbers are final. The
-    // second reorganisation is deeper than the first.
+    // The cluster sees these blocks being reorged out, and keeps them until their numbers are finalized. The
+    // second reorg is deeper than the first.
     const sides: Hex[] = []
     for (const depth of LAST_REORGS) {
       sides.push(...mixed.chain.slice(-depth).map(({ hash }) => hash))
@@ -99,7 +99,7 @@ export async function inStep(urls: Urls, { isYoung = false }): Promise<void> {
   }
 }
 
-/** The last log lines of processes that have ended. */
+/** Returns the last log lines of the processes that have exited. */
 export function obituaries(processes: readonly DroverProcess[]): string {
   return processes
     .filter(({ isRunning }) => !isRunning)
@@ -110,7 +110,7 @@ const LOG_CHARACTERS = 3_000
 
 const PAGE = 256
 
-/** All accounts of the head's state. On a devnet geth keeps the preimages of their hashes. */
+/** Lists all accounts in the head's state. On a devnet, geth keeps the preimages of their hashes. */
 async function accountsAtHead(node: GethNode): Promise<Hex[]> {
   type Page = { accounts: Record<string, unknown>; next?: string }
   const out: string[] = []

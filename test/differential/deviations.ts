@@ -9,9 +9,9 @@ export interface Answers {
   readonly request: Request
   readonly geth: Answer
   readonly ours: Answer
-  /** The Drover process that answered. */
+  /** The Drover process that served the request. */
   readonly by: 'replica' | 'gateway'
-  /** Hashes of blocks that were reorganised away. */
+  /** Hashes of blocks that were reorged out. */
   readonly sides: readonly string[]
 }
 export interface Answer {
@@ -19,28 +19,34 @@ export interface Answer {
   readonly error?: { readonly code?: unknown; readonly message?: string; readonly data?: unknown }
 }
 
-/** Replaces geth's answer if there was none. */
-export const NO_ANSWER: Answer = { error: { message: 'no answer within a minute' } }
-const TOO_LONG = /^(execution aborted \(timeout|request timed out|no answer within a minute)/
+/** Replaces geth's response if there was none. */
+export const NO_ANSWER: Answer = { error: { message: 'no response within a minute' } }
+const TOO_LONG = /^(execution aborted \(timeout|request timed out|no response within a minute)/
 
 export const DEVIATIONS = {
   /** Each node reports its own name. */
   'client-version': ({ request }) => request.method === 'web3_clientVersion',
   /** The two support different block ranges, but report them in the same format. */
   capabilities: ({ request, ours }) => request.method === 'eth_capabilities' && ours.error === undefined,
-  /** A replica alone reports that it has no pending block. A gateway asks a master, except for raw blocks. */
+  /**
+   * A standalone replica reports that it has no pending block. A gateway forwards to a master, except for raw
+   * blocks.
+   */
   pending: ({ request, ours, by }) =>
     (by === 'replica' || request.method.startsWith('debug_')) &&
     jsonText(request.params).includes('"pending"') &&
     /^pending (block|state) is not available$/.test(ours.error?.message ?? ''),
-  /** A replica alone has no transaction pool. A gateway asks a master's client. */
+  /** A standalone replica has no transaction pool. A gateway forwards to a master's execution client. */
   'client-only': ({ ours, by }) =>
     by === 'replica' &&
-    ours.error?.message === 'only an execution client can do this, and none can be asked here',
-  /** The chain's rule set leaves the method to a client, which a replica alone does not have. */
+    ours.error?.message === 'this request needs an execution client, and none is reachable',
+  /**
+   * The chain's rule set delegates the method to an execution client, which a standalone replica does not
+   * have.
+   */
   'client-rules': ({ ours, by }) =>
     by === 'replica' && (ours.error?.message ?? '').startsWith('on this chain only an execution client has'),
-  /** The trie only covers the canonical chain, so a replica alone has no proofs for reorganised blocks. */
+  /** The trie covers only the canonical chain, so a standalone replica has no proofs for reorged blocks. */
   'side-proof': ({ request, ours, by, sides }) => {
     const text = jsonText(request.params).toLowerCase()
     return (
@@ -50,12 +56,15 @@ export const DEVIATIONS = {
       sides.some((hash) => text.includes(hash))
     )
   },
-  /** geth fills the transaction in, and looks into its pool, before it misses the key. Both refuse. */
+  /**
+   * Both reject the request, but geth fills in the transaction and checks its pool before it finds that it
+   * has no key.
+   */
   'no-keys': ({ request, geth, ours }) =>
     /^eth_(resend|signTransaction)$/.test(request.method) &&
     geth.error !== undefined &&
     ours.error?.message === 'unknown account',
-  /** geth runs a tracer that it does not know by name as JavaScript. Drover refuses it before all else. */
+  /** geth runs an unknown tracer name as JavaScript. Drover rejects it before any other check. */
   'javascript-tracer': ({ ours }) =>
     /^(tracers in JavaScript are not supported|ReferenceError: |SyntaxError: )/.test(
       ours.error?.message ?? '',
@@ -76,7 +85,7 @@ export const DEVIATIONS = {
     request.method === 'eth_simulateV1' &&
     /^failed to (process \w+ queue|parse deposit logs)/.test(geth.error?.message ?? ''),
   /**
-   * The input has an invalid length and the gas does not suffice either. geth checks the gas first, the core
+   * The input has an invalid length and the gas is insufficient too. geth checks the gas first, while revm
    * checks some lengths first.
    */
   'precompile-gas': ({ geth, ours }) => {
@@ -88,14 +97,14 @@ export const DEVIATIONS = {
   },
   /** One side exceeds its time limit, or geth takes longer than a minute (its estimates have no limit). */
   'too-long': ({ geth, ours }) => [geth, ours].some(({ error }) => TOO_LONG.test(error?.message ?? '')),
-  /** Both refuse the bytes of debug_traceBlock, each with the words of its decoder. */
+  /** Both reject the bytes passed to debug_traceBlock, each with its own decoder's message. */
   'block-rlp': ({ geth, ours }) =>
     [geth, ours].every(({ error }) => error?.message?.startsWith('could not decode block: ')),
   /** geth's own handler panics. */
   crash: ({ geth }) => geth.error?.code === -32_603 && geth.error.message === 'method handler crashed',
   /**
-   * An instruction is invalid and the gas does not suffice either. geth checks the gas last, the core checks
-   * it first.
+   * An instruction is invalid and the gas is insufficient too. geth checks the gas last, while revm checks it
+   * first.
    */
   'gas-first': ({ geth, ours }) => {
     const own = messages(ours)
@@ -105,11 +114,11 @@ export const DEVIATIONS = {
         /^(out of gas$|gas required exceeds allowance)/.test(own[i] ?? ''),
     )
   },
-  /** Drover accepts every JSON notation of a number; geth refuses `1e1` instead of `10`. */
+  /** Drover accepts every JSON notation of a number; geth rejects `1e1` for `10`. */
   'number-form': ({ request: { method, params }, geth, ours }) =>
     (method === 'eth_feeHistory' && Array.isArray(params) && params[0] instanceof Raw) ||
     (method === 'eth_sendRawTransactionSync' && Array.isArray(params) && params[1] instanceof Raw) ||
-    // Drover takes the limit, and may then find that the transaction or the block is unknown.
+    // Drover accepts the limit, and may then find that the transaction or the block is unknown.
     ((ours.error === undefined || / not found$/.test(ours.error.message ?? '')) &&
       /cannot unmarshal number \d+e\d+ into .*TraceConfig/.test(geth.error?.message ?? '')) ||
     /cannot unmarshal number \d\S*e\S+ into/.test(ours.error?.message ?? ''),
@@ -121,12 +130,15 @@ export const DEVIATIONS = {
 export type Deviation = string
 export type Deviations = Readonly<Record<Deviation, (answers: Answers) => boolean>>
 
-/** @param more those of another client than geth */
+/**
+ * Returns the name of the intended difference that applies, if any. @param more additional deviations for a
+ * client other than geth
+ */
 export function deviationOf(answers: Answers, more: Deviations = {}): Deviation | undefined {
   return Object.entries({ ...DEVIATIONS, ...more }).find(([, applies]) => applies(answers))?.[0]
 }
 
-/** Of the answer, or of the calls inside it. */
+/** Returns the error messages of the response and of the calls inside it. */
 function messages({ error, result }: Answer): readonly string[] {
   if (error !== undefined) return [error.message ?? '']
   const found = JSON.stringify(result)?.matchAll(/"(?:message|error)":"([^"]*)"/g) ?? []

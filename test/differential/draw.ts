@@ -1,4 +1,7 @@
-/** Draws random well-formed parameters. Some exist on the chain, others do not. */
+/**
+ * Generators of random, well-formed JSON-RPC parameters. Some of the values exist on the chain, and others do
+ * not.
+ */
 import { toHex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { Facts } from './facts.ts'
@@ -166,7 +169,7 @@ export const callObject: Draw = (hand) => {
     more: rare(() => 1),
   })
 }
-/** Most have the nonce that a replica needs. */
+/** Generates a transaction to fill in. Most include the nonce, which a replica needs. */
 export const toFill: Draw = (hand) => {
   const { entries } = callObject(hand) as Fields
   return new Fields(
@@ -175,10 +178,10 @@ export const toFill: Draw = (hand) => {
 }
 const program: Draw = ({ prng }) =>
   `0x${PUSHES}${Array.from({ length: prng.between(0, 24) }, () => prng.pick(OPCODES).toString(16).padStart(2, '0')).join('')}`
-/** PUSH4 gas, GAS LT 11 JUMPI STOP, JUMPDEST 0 0 REVERT: reverts where less gas is left. */
+/** PUSH4 gas, GAS LT 11 JUMPI STOP, JUMPDEST 0 0 REVERT: reverts if less gas is left. */
 const demanding: Draw = ({ prng }) =>
   `0x63${prng.between(1e6, 6e7).toString(16).padStart(8, '0')}5a10600b57005b5f5ffd`
-/** 100 11 0 CODECOPY, 100 0 REVERT: Error(string) with 32 bytes that are hardly UTF-8. */
+/** 100 11 0 CODECOPY, 100 0 REVERT: reverts with an Error(string) of 32 bytes that are rarely valid UTF-8. */
 const complaining: Draw = ({ prng }) =>
   `0x6064600b5f3960645ffd0008c379a0${word(32).slice(2)}${word(32).slice(2)}${toHex(prng.bytes(32)).slice(2)}`
 const slots: Draw = (hand) =>
@@ -201,7 +204,7 @@ export const stateOverrides: Draw = (hand) =>
       () => [String(overridden(hand)), accountOverride(hand)] as const,
     ),
   )
-/** The parameters of a call to code that few contracts have. */
+/** Generates the parameters of a call to unusual bytecode. */
 export const strangeCall = (hand: Hand): readonly unknown[] => {
   const to = String(target(hand))
   const code = oneOf(demanding, complaining)(hand)
@@ -307,7 +310,7 @@ const withdrawal: Draw = (hand) =>
     address: sometimes(0.9, address)(hand),
     amount: sometimes(0.9, ({ prng }) => quantity(prng.pick([0, 1, 1e9])))(hand),
   })
-/** Numbers and times mostly ascend from the head's. */
+/** Generates a block for eth_simulateV1. Numbers and timestamps mostly ascend from those of the head. */
 const simulatedBlock: Draw = (hand) => {
   const { prng, facts } = hand
   const rare = (draw: Draw): unknown => sometimes(0.15, draw)(hand)

@@ -1,6 +1,6 @@
 /**
- * Sends odd but possible messages (testdata/envelopes.txt) to geth and to Drover as they stand: content types, ids, versions,
- * params, batches, broken JSON. Status, type and text of the answers must be equal.
+ * Sends unusual raw messages (testdata/envelopes.txt) to geth and to Drover: content types, ids, versions,
+ * params, batches and malformed JSON. The status, content type and body of the responses must be equal.
  */
 import { readFileSync } from 'node:fs'
 import { request as httpRequest } from 'node:http'
@@ -9,16 +9,16 @@ import type { Urls } from './ask-both.ts'
 
 interface Envelope {
   readonly method: string
-  /** Content-Type; undefined: none. */
+  /** The Content-Type header, or undefined to send none. */
   readonly type: string | undefined
   readonly body: Buffer
-  /** The answers may differ: docs/errors.md describes how, under this name. */
+  /** If set, the responses may differ as docs/errors.md describes under this name. */
   readonly deviation?: string
 }
 
 interface Reply {
   readonly status: number
-  /** Of a body that is not empty. */
+  /** The content type, if the body is not empty. */
   readonly type: string | undefined
   readonly body: unknown
 }
@@ -54,7 +54,7 @@ function bytesOf(line: string): Buffer {
   return Buffer.from(latin1, 'latin1')
 }
 
-/** @returns the number of differences that are not intended */
+/** Compares the responses to all envelopes. @returns the number of unintended differences */
 export async function compareEnvelopes(urls: Urls, say: (line: string) => void): Promise<number> {
   let different = 0
   for (const envelope of readEnvelopes()) {

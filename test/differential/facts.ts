@@ -1,4 +1,4 @@
-/** Reads the objects of a chain that requests can ask for: blocks, transactions, accounts, topics. */
+/** Collects the objects of a chain that requests can refer to: blocks, transactions, accounts and topics. */
 import type { Hex } from '#lib/bytes.ts'
 import { resultsOf } from '#test/support/json-rpc.ts'
 
@@ -8,7 +8,7 @@ export interface Facts {
   readonly blocks: readonly Hex[]
   /** RLP of the same blocks. */
   readonly rawBlocks?: readonly Hex[]
-  /** Hashes of blocks that were reorganised away. */
+  /** Hashes of blocks that were reorged out. */
   readonly sides: readonly Hex[]
   readonly transactions: readonly Hex[]
   readonly addresses: readonly Hex[]
@@ -36,7 +36,9 @@ interface Receipt {
   readonly logs: readonly { readonly address: Hex; readonly topics: readonly Hex[] }[]
 }
 
-/** @param more further addresses and blocks, which the chain does not mention */
+/**
+ * Reads the objects from a node. @param more additional addresses and blocks that the chain does not mention
+ */
 export async function readFacts(
   url: string,
   head: number,

@@ -1,4 +1,4 @@
-/** Generates random requests. Most have valid parameters; in the others one or two places are spoilt. */
+/** Generates random requests. Most have valid parameters; the rest are corrupted in one or two positions. */
 import type { Hand, Draw } from './draw.ts'
 import * as draw from './draw.ts'
 import { Fields, jsonText } from './json-text.ts'
@@ -6,7 +6,7 @@ import { spoilt } from './spoil.ts'
 
 export interface Request {
   readonly method: string
-  /** A list, unless spoilt. */
+  /** An array, unless it was corrupted. */
   readonly params: unknown
 }
 
@@ -86,12 +86,15 @@ const METHODS: Readonly<
   txpool_inspect: { takes: [] },
   eth_getLogs: { takes: [draw.logFilter], weight: 10 },
 }
-/** op-geth 1.101702.3 stands on geth 1.17.2, and has no answer to these. */
+/** op-geth 1.101702.3 is based on geth 1.17.2, which lacks these methods. */
 const NOT_OF_OP_GETH = ['eth_config', 'eth_baseFee', 'eth_capabilities']
 
 const NAMES = Object.entries(METHODS).flatMap(([name, { weight = 1 }]) => Array<string>(weight).fill(name))
 
-/** @param only draws only methods whose name contains this text, or all methods if none does */
+/**
+ * Generates one request. @param only selects the methods whose name contains this text, or all methods if
+ * none does
+ */
 export function randomRequest(hand: Hand, only = ''): Request {
   const { prng } = hand
   const names = NAMES.filter(

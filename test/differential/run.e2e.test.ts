@@ -28,7 +28,7 @@ after(() => {
   for (const server of servers) server.close()
 })
 
-/** Starts a fake node. All nodes give the same answers, except those that `change` modifies. */
+/** Starts a fake node. All nodes return the same responses, except those that `change` modifies. */
 async function node(
   change: (request: string, answer: object) => object = (_, answer) => answer,
 ): Promise<string> {
@@ -45,7 +45,7 @@ async function node(
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-test('nodes with equal answers show no difference', async () => {
+test('runDifferential reports no difference for nodes with equal responses', async () => {
   const urls = { geth: await node(), replica: await node(), gateway: await node() }
   const report = await runDifferential({ requests: REQUESTS, seed: 1, urls, facts }, (line) =>
     assert.fail(line),
@@ -53,7 +53,7 @@ test('nodes with equal answers show no difference', async () => {
   assert.deepEqual([report.asked, report.different, report.allowed.size], [REQUESTS, 0, 0])
 })
 
-test('a single difference is found, minimised and reported with a command that repeats it', async () => {
+test('runDifferential finds a single difference, minimises it and prints a command that reproduces it', async () => {
   const balance = /"method":"eth_getBalance","params":\[/
   const wrong = (request: string, answer: object): object =>
     balance.test(request) ? { ...answer, result: '0x2' } : answer
@@ -68,7 +68,7 @@ test('a single difference is found, minimised and reported with a command that r
   assert.match(shown, balance)
 })
 
-test('a different error message is a difference', async () => {
+test('runDifferential reports a different error message', async () => {
   const refused = (message: string) => () => ({ jsonrpc: '2.0', id: 1, error: { code: -32_000, message } })
   const urls = {
     geth: await node(refused('a')),

@@ -1,6 +1,6 @@
 /**
- * Sends random requests to geth and Drover at the same block. It minimises each difference, and reports it
- * with a command that repeats it.
+ * The differential test: sends random requests to geth and Drover at the same block. It minimises each
+ * difference, and reports it with a command that reproduces it.
  */
 import { createPrng } from '#lib/prng.ts'
 import { askBoth, type By, type Outcome, type Pair, type Urls } from './ask-both.ts'
@@ -15,7 +15,7 @@ export interface DifferentialOptions {
   readonly seed: number | string
   /** Number of the first request. It allows a single request to be repeated. */
   readonly from?: number
-  /** Part of the names of the methods that are asked. */
+  /** Restricts the run to methods whose name contains this text. */
   readonly only?: string
   readonly urls: Urls
   readonly facts: Facts

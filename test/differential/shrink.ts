@@ -1,4 +1,4 @@
-/** Reduces a request as long as the two nodes still answer it differently. */
+/** Shrinks a request for as long as the two nodes still respond to it differently. */
 import { Fields } from './json-text.ts'
 import type { Request } from './requests.ts'
 
@@ -24,7 +24,7 @@ export async function shrunk(
   return smallest
 }
 
-/** All variants with one part removed, outer parts first. */
+/** Yields all variants of a value with one part removed, outer parts first. */
 export function* smaller(value: unknown): Generator<unknown> {
   if (Array.isArray(value)) {
     for (let i = value.length - 1; i >= 0; i--) yield value.toSpliced(i, 1)

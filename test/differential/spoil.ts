@@ -1,4 +1,4 @@
-/** Spoils parameters in one or two places, with typical mistakes of clients. */
+/** Corrupts request parameters in one or two positions, with mistakes that callers typically make. */
 import type { Prng } from '#lib/prng.ts'
 import { Fields, Raw } from './json-text.ts'
 

@@ -1,6 +1,6 @@
 /**
- * Runs single instructions on an empty, a short and a full stack, at geth and at a replica. Random programs seldom
- * meet these edges, and revm and geth check them in different orders.
+ * Runs single instructions on an empty, a short and a full stack, on geth and on a replica. Random programs
+ * seldom reach these edge cases, and revm and geth check them in different orders.
  */
 import { askBoth, type Urls } from './ask-both.ts'
 import type { Judged } from './beyond/derived.ts'
@@ -16,7 +16,7 @@ const IMMEDIATES = ['', '2f', '51', '52', '5a', '5b', '7f', '80', '8e', '8f', 'f
 export const WITH_IMMEDIATES = ['e6', 'e7', 'e8'].flatMap((opcode) => IMMEDIATES.map((byte) => opcode + byte))
 const OPCODES = Array.from({ length: 256 }, (_, opcode) => opcode.toString(16).padStart(2, '0'))
 
-/** @param instructions in hex; by default all */
+/** Compares each instruction at each stack depth. @param instructions in hex; all opcodes by default */
 export async function compareStackEdges(
   urls: Urls,
   instructions: readonly string[] = [...new Set([...OPCODES, ...WITH_IMMEDIATES])],
@@ -35,7 +35,7 @@ export async function compareStackEdges(
   return { asked, differences }
 }
 
-/** Each of the three has its own code for the error's text. */
+/** Builds three requests for one program, because each formats the error message in its own code path. */
 function requestsOf(code: string): Request[] {
   const stateOverrides = { [CONTRACT]: { code } }
   const call = [{ to: CONTRACT, gas: '0x100000' }, 'latest']

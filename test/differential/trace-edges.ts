@@ -1,4 +1,7 @@
-/** Traces that random programs seldom give: failures whose words depend on operands, and what precedes the code. */
+/**
+ * Compares traces that random programs seldom produce: failures whose messages depend on operands, and
+ * effects that precede code execution.
+ */
 import { privateKeyToAccount } from 'viem/accounts'
 import { askBoth, type Urls } from './ask-both.ts'
 import type { Judged } from './beyond/derived.ts'
@@ -32,7 +35,10 @@ export async function compareTraceEdges(urls: Urls): Promise<Judged> {
   return { asked: cases.flatMap(({ requests }) => requests).length, differences }
 }
 
-/** The program gets this gas: in the outermost frame of a call and of a trace, and in an inner frame. */
+/**
+ * Builds requests that run the program with this gas: in the outermost frame of a call and of a trace, and in
+ * an inner frame.
+ */
 function tracesOf({ code, gas }: { readonly code: string; readonly gas: number }): Request[] {
   const caller = `0x5f5f5f5f5f73${INNER.slice(2)}63${gas.toString(16).padStart(8, '0')}f1`
   const stateOverrides = { [OUTER]: { code: caller }, [INNER]: { code: `0x${code}` } }

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 
 const SIM = join(import.meta.dirname, '..', '..', 'tools', 'sim.ts')
 
-test('the control store keeps its promises in the first seeds of each of its worlds', () => {
+test('the control store passes the first seeds of each of its simulations', () => {
   const output = execFileSync(
     process.execPath,
     [SIM, '--scenario', 'control', '--seeds', '20', '--from', '1'],

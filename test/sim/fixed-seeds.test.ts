@@ -6,9 +6,10 @@ import { simulate } from './simulate.ts'
 
 const SEEDS = sized(33, 150)
 
-// Few processes, because the first seeds of each cost twice as much. Two at full size, for the time limit.
+// Use few processes, because the first seeds in each take twice as long. The full run needs two to meet the
+// time limit.
 for (const from of sized([1_000], [1_000, 1_150]))
-  test(`${SEEDS} fixed seeds from ${from} pass`, async () => {
+  test(`the simulation passes ${SEEDS} fixed seeds from ${from}`, async () => {
     const output = await simulate('--seeds', `${SEEDS}`, '--from', `${from}`, '--scenario', 'all')
     assert.match(
       output,

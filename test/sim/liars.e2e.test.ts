@@ -1,4 +1,7 @@
-/** One master of three lies and is fenced: `npm run sim -- --scenario liars --seeds 300` is the full size. */
+/**
+ * Simulates one of three masters publishing forged frames until it is fenced. For the full run, use `npm run
+ * sim -- --scenario liars --seeds 300`.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { sized } from '#test/support/size.ts'
@@ -6,7 +9,7 @@ import { simulate } from './simulate.ts'
 
 const SEEDS = sized(3, 8)
 
-test(`on ${SEEDS} seeds a lie is never applied where masters must agree, and is gone after its fence elsewhere`, async () => {
+test(`forged state is never applied with a master quorum, and is removed by the fence without one (${SEEDS} seeds)`, async () => {
   const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'liars')
   assert.match(output, new RegExp(`^${SEEDS} seeds from 1, 0 failed`, 'm'))
 })

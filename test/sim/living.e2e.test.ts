@@ -5,10 +5,10 @@ import { simulate } from './simulate.ts'
 
 const SEEDS = sized(6, 20)
 
-test('clusters attach to living clients, and read state from before their feed', async () => {
+test('clusters attach to running nodes and fetch missing state on demand', async () => {
   const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'living')
   assert.match(
     output,
-    new RegExp(`^${SEEDS} seeds from 1, 0 failed, \\d+ answers checked, [1-9]\\d{2,} cold reads`, 'm'),
+    new RegExp(`^${SEEDS} seeds from 1, 0 failed, \\d+ answers checked, [1-9]\\d{2,} on-demand reads`, 'm'),
   )
 })

@@ -1,6 +1,6 @@
 /**
- * Maintenance of clients under faults (P6); `npm run sim -- --scenario maintenance --seeds 150` is the full
- * run, with about 900 maintenances.
+ * Simulates execution client maintenance under faults (P6). For the full run of about 900 maintenance
+ * windows, use `npm run sim -- --scenario maintenance --seeds 150`.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -9,7 +9,7 @@ import { simulate } from './simulate.ts'
 
 const SEEDS = sized(3, 10)
 
-test(`on ${SEEDS} seeds, maintenances never stall two clients at once, and all of them end`, async () => {
+test(`maintenance never stalls two execution clients at once, and always ends (${SEEDS} seeds)`, async () => {
   const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'maintenance')
   assert.match(
     output,

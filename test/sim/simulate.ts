@@ -1,4 +1,4 @@
-/** Runs the command of the simulation. */
+/** Test helper that runs `npm run sim` in a child process. */
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -6,7 +6,11 @@ import { promisify } from 'node:util'
 const run = promisify(execFile)
 const root = join(import.meta.dirname, '..', '..')
 
-/** @throws with the output, if a seed fails */
+/**
+ * Runs the simulation with these arguments and returns its standard output.
+ *
+ * @throws if a seed fails; the error includes the output
+ */
 export async function simulate(...args: readonly string[]): Promise<string> {
   const { stdout } = await run(process.execPath, ['tools/sim.ts', ...args], {
     cwd: root,

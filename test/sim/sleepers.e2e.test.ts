@@ -1,6 +1,6 @@
 /**
- * Masters that are suspended for seconds (P5: every frame is published once); `npm run sim -- --scenario
- * sleepers --seeds 2000` is the full size.
+ * Simulates masters that are suspended for several seconds (P5: every frame is published once). For the full
+ * run, use `npm run sim -- --scenario sleepers --seeds 2000`.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -9,7 +9,7 @@ import { simulate } from './simulate.ts'
 
 const SEEDS = sized(4, 20)
 
-test(`on ${SEEDS} seeds, masters that were suspended read the feed before they publish`, async () => {
+test(`a suspended master catches up on the feed before it publishes (${SEEDS} seeds)`, async () => {
   const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'sleepers')
   assert.match(output, new RegExp(`^${SEEDS} seeds from 1, 0 failed`, 'm'))
 })

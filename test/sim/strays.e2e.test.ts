@@ -1,4 +1,7 @@
-/** One replica of three is wrong, one stands still for seconds: `npm run sim -- --scenario strays --seeds 500` is the full size. */
+/**
+ * Simulates three replicas, of which one returns incorrect data and one stalls for several seconds. For the
+ * full run, use `npm run sim -- --scenario strays --seeds 500`.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { sized } from '#test/support/size.ts'
@@ -6,7 +9,7 @@ import { simulate } from './simulate.ts'
 
 const SEEDS = sized(3, 12)
 
-test(`on ${SEEDS} seeds no user is given an answer of a wrong replica, or waits for one that stands still`, async () => {
+test(`the gateway never serves results from a faulty replica or waits for a stalled one (${SEEDS} seeds)`, async () => {
   const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'strays')
   assert.match(output, new RegExp(`^${SEEDS} seeds from 1, 0 failed`, 'm'))
 })

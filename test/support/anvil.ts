@@ -1,6 +1,6 @@
 /**
- * A real anvil for tests: it only mines on request. A restart loses the chain, unless anvil_dumpState and
- * anvil_loadState save and restore it.
+ * Runs a real anvil for tests, which mines only on request. A restart loses the chain unless
+ * `anvil_dumpState` and `anvil_loadState` save and restore it.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -34,7 +34,7 @@ export class Anvil {
     return anvil
   }
 
-  /** As a developer starts it: with a chain of its own, and a block for each transaction. */
+  /** Starts anvil as a developer would: with its own genesis, and one block per transaction. */
   static async plain(...args: readonly string[]): Promise<Anvil> {
     const anvil = new Anvil(await freePort(), args)
     await anvil.start()
@@ -60,7 +60,7 @@ export class Anvil {
       { stdio: 'ignore' },
     )
     this.#process.unref()
-    await waitFor('anvil answers', START_MS, () => this.rpc('eth_chainId') as Promise<unknown>)
+    await waitFor('anvil to respond', START_MS, () => this.rpc('eth_chainId') as Promise<unknown>)
   }
 
   rpc<T = unknown>(method: string, ...params: unknown[]): Promise<T> {

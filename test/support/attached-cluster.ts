@@ -1,6 +1,6 @@
 /**
- * `drover dev` beside an execution client, as an operator starts it: one command with the path of a socket.
- * The command supervises the roles, so a killed one comes back.
+ * Runs `drover dev` attached to an execution client, as an operator would: one command with the path of a
+ * socket. The command supervises the roles, so a killed one is restarted.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -14,16 +14,18 @@ const RETURN_MS = 60_000
 export interface AttachedCluster {
   readonly url: string
   readonly process: DroverProcess
-  /** Time from the start of the command until `isRight` was true. */
+  /** Time from the start of the command until `isRight` first returned true. */
   readonly firstAnswerMs: number
-  /** Kills the process of a role (`m1`, `r2`) with SIGKILL, and waits until another one has taken its place. */
+  /** Kills the process of a role (`m1`, `r2`) with SIGKILL, and waits until it has been restarted. */
   kill(id: string): Promise<void>
   stop(): Promise<void>
 }
 
 /**
- * @param options.isRight probes the gateway for the first right answer. It may throw while nothing answers.
- * @param options.more further options of `drover dev`
+ * Starts the cluster, and waits for its first correct response.
+ *
+ * @param options.isRight probes the gateway for a correct response. It may throw while nothing responds.
+ * @param options.more extra options for `drover dev`
  */
 export async function startAttached(options: {
   readonly client: string
@@ -50,22 +52,22 @@ export async function startAttached(options: {
     const ended = dev.start(options.firstAnswerMsMax).then(() => new Promise<never>(() => {}))
     await Promise.race([
       ended,
-      waitFor('the first right answer', options.firstAnswerMsMax, async () =>
+      waitFor('the first correct response', options.firstAnswerMsMax, async () =>
         (await options.isRight(url)) ? true : undefined,
       ),
     ])
   } catch (thrown) {
     const { log } = dev
     await stop()
-    throw new Error(`no right answer: ${log.slice(-LOG_CHARACTERS)}`, { cause: thrown })
+    throw new Error(`no correct response: ${log.slice(-LOG_CHARACTERS)}`, { cause: thrown })
   }
   return {
     ...{ url, stop, process: dev, firstAnswerMs: performance.now() - startedMs },
     async kill(id) {
       const killed = processOf(dev.pid, id)
-      if (killed === undefined) throw new Error(`${id} does not run`)
+      if (killed === undefined) throw new Error(`${id} is not running`)
       process.kill(killed, 'SIGKILL')
-      await waitFor(`another ${id}`, RETURN_MS, () => {
+      await waitFor(`${id} to restart`, RETURN_MS, () => {
         const now = processOf(dev.pid, id)
         return now !== undefined && now !== killed ? true : undefined
       })
@@ -74,7 +76,7 @@ export async function startAttached(options: {
 }
 const LOG_CHARACTERS = 4_000
 
-/** The child of `parent` that was started with `--id` and this id. */
+/** Returns the PID of the child of `parent` that was started with this `--id`. */
 function processOf(parent: number | undefined, id: string): number | undefined {
   return childrenOf(parent).find(
     ({ words }) => words.includes('--id') && words[words.indexOf('--id') + 1] === id,

@@ -1,6 +1,6 @@
 /**
- * A real browser for tests and pictures: Chromium without a window, driven over its own protocol (Chrome DevTools Protocol). It is found on
- * the PATH, or named by CHROMIUM.
+ * A real browser for tests and screenshots: headless Chromium, driven over the Chrome DevTools Protocol. It
+ * is looked up on the PATH, or set with the CHROMIUM environment variable.
  */
 import { spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -10,7 +10,10 @@ import { WebSocket } from 'ws'
 import { waitFor } from './wait.ts'
 
 const START_MS = 60_000
-/** Chromium connects to nothing but the page. Root needs --no-sandbox to start it at all. */
+/**
+ * These flags keep Chromium from connecting to anything but the page. As root it only starts with
+ * --no-sandbox.
+ */
 const FLAGS = [
   ...['--headless', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking'],
   ...['--disable-component-update', '--disable-sync', '--remote-debugging-port=0', '--hide-scrollbars'],
@@ -20,16 +23,16 @@ const FLAGS = [
 export interface View {
   readonly width: number
   readonly scheme: 'light' | 'dark'
-  /** `reduce` for pictures, which would catch a block half way. */
+  /** Use `reduce` for screenshots, which would otherwise catch a block in mid-animation. */
   readonly motion?: 'reduce'
 }
 
 export interface Page {
-  /** Errors of scripts, and what the page could not load. */
+  /** Script errors, and resources that the page could not load. */
   readonly errors: readonly string[]
-  /** The value of an expression in the page, where it is JSON. A promise is awaited. */
+  /** Evaluates an expression in the page and returns its JSON value. A promise is awaited. */
   evaluate(expression: string): Promise<unknown>
-  /** The whole page as PNG. */
+  /** Captures the whole page as PNG. */
   picture(): Promise<Uint8Array>
   close(): Promise<void>
 }
@@ -47,10 +50,14 @@ export function chromiumPath(): string | undefined {
   return paths.find((path) => existsSync(path))
 }
 
-/** @throws where there is no Chromium, or it does not start */
+/**
+ * Starts Chromium.
+ *
+ * @throws if it is not installed or does not start
+ */
 export async function startBrowser(): Promise<Browser> {
   const path = chromiumPath()
-  if (path === undefined) throw new Error('there is no Chromium on the PATH')
+  if (path === undefined) throw new Error('Chromium was not found on the PATH')
   const profile = mkdtempSync(join(tmpdir(), 'drover-browser-'))
   const child = spawn(path, [...FLAGS, `--user-data-dir=${profile}`, 'about:blank'], { stdio: 'ignore' })
   const ended = new Promise((resolve) => child.once('exit', resolve))

@@ -1,4 +1,4 @@
-/** Creates the CA of a cluster and certificates that it signed, with the program openssl. */
+/** Uses the openssl command to create a cluster's CA and certificates signed by it. */
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,7 +11,11 @@ export interface CertificateFiles {
 }
 
 export interface Authority {
-  /** @param days of validity; -1 gives a certificate that has expired */
+  /**
+   * Issues a certificate.
+   *
+   * @param days the validity period; -1 yields an expired certificate
+   */
   issue(name: string, days?: number): CertificateFiles
 }
 

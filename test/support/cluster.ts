@@ -25,10 +25,10 @@ export const NO_SECURITY: FeedSettings = {
   kafkaPassword: undefined,
 }
 
-/** For a gateway whose identical calls must all reach a replica. */
+/** Options that disable the gateway's cache, so that identical calls all reach a replica. */
 export const UNCACHED = { gatewayOptions: ['--cache-size', '0'] }
 
-/** Replicas that start at the same time. With twenty at once, none would be ready in time. */
+/** Maximum number of replicas that start concurrently. With twenty at once, none would be ready in time. */
 const STARTING_AT_ONCE = 4
 
 export interface Cluster {
@@ -42,7 +42,7 @@ export interface Cluster {
   /** The first of `masters`. */
   readonly master: DroverProcess
   readonly masters: readonly DroverProcess[]
-  /** HTTP ports of the masters, for operators. */
+  /** The masters' HTTP endpoints for operators. */
   readonly operators: readonly string[]
   readonly replicas: readonly { readonly process: DroverProcess; readonly url: string }[]
   readonly gateway: { readonly process: DroverProcess; readonly url: string }
@@ -53,29 +53,32 @@ export async function startCluster(options: {
   /** The execution client of all masters, or one for each. */
   readonly client: string | readonly string[]
   readonly genesisFile: string
-  /** No process gets the genesis file, so the cluster begins at a recent block of the client. */
+  /**
+   * If true, no process gets the genesis file, so the cluster starts at a recent block of the execution
+   * client.
+   */
   readonly isAttached?: boolean
-  /** The folder of another release, for masters and replicas. */
+  /** The directory of another release to run masters and replicas from. */
   readonly release?: string
   readonly masters?: number
   readonly replicas?: number
   readonly horizon?: number
   /** Address of an existing feed on Kafka. */
   readonly feed?: string
-  /** Further options of the feed host. */
+  /** Extra options for the feed host. */
   readonly hostOptions?: readonly string[]
-  /** Further options of each master. */
+  /** Extra options for each master. */
   readonly masterOptions?: (id: string) => readonly string[]
   /** Writes the feed before the replicas start, for a cluster without masters. */
   readonly onFeed?: (log: RecordLog) => Promise<unknown>
   /** The address at which the gateway finds a master that listens at `link`. */
   readonly masterAddress?: (link: string) => string
   readonly gatewayOptions?: readonly string[]
-  /** Further options of each replica. */
+  /** Extra options for each replica. */
   readonly replicaOptions?: readonly string[]
-  /** Options of the last replica alone. */
+  /** Options for the last replica only. */
   readonly lastReplica?: readonly string[]
-  /** An existing folder for the cluster. Its subfolders may be mounts. */
+  /** An existing directory for the cluster. Its subdirectories may be mount points. */
   readonly dir?: string
 }): Promise<Cluster> {
   const dir = options.dir ?? mkdtempSync(join(tmpdir(), 'drover-e2e-'))

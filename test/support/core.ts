@@ -1,4 +1,6 @@
-/** Installs the committed core in this test process. Import it once, for its effect. */
+/**
+ * Installs the committed WebAssembly module (revm) in this test process. Import it once, for its side effect.
+ */
 import { installCommittedCore } from '#cli/shared/core.ts'
 
 installCommittedCore()

@@ -5,13 +5,13 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { scaled, waitFor } from './wait.ts'
 
-/** The folder of this project. A test can run a copy with another source. */
+/** The root directory of this project. A test can run a modified copy instead. */
 const PROJECT = join(import.meta.dirname, '..', '..')
 const READY_MS = 60_000
 const STOP_MS = scaled(10_000)
 /**
- * Time for a process to end by itself or after a signal. After that the test fails. Some commands are told to
- * wait a minute.
+ * Time for a process to exit, by itself or after a signal, before the test fails. Some commands are
+ * configured to wait for a minute.
  */
 const END_MS = scaled(120_000)
 const LOGGED_MS = 60_000
@@ -33,13 +33,13 @@ export class DroverProcess {
     this.args = args
   }
 
-  /** Starts the process in a control group. `procs` is the group's file of process ids. */
+  /** Starts the process in a cgroup. `procs` is the path of its `cgroup.procs` file. */
   inGroup(procs: string): this {
     this.#procs = procs
     return this
   }
 
-  /** Uses the source in another folder from the next start on. */
+  /** Uses the source in another directory from the next start on. */
   from(project: string): this {
     this.#project = project
     return this
@@ -59,12 +59,12 @@ export class DroverProcess {
     return this.#child !== undefined && this.#child.exitCode === null && this.#child.signalCode === null
   }
 
-  /** Resolves with the process's "ready" message. Rejects with its log if it ends first. */
+  /** Starts the process, and resolves with its "ready" message. Rejects with its log if it exits first. */
   async start(readyMs = READY_MS): Promise<Record<string, unknown>> {
     const { promise, resolve, reject } = Promise.withResolvers<Record<string, unknown>>()
     const words = [process.execPath, ...wordsOf(this.#project, this.args)]
-    // The process must join the group before it starts Node: memory taken earlier would not count, and Node
-    // reads the limit at its start.
+    // The process must join the cgroup before it starts Node: memory allocated earlier would not count, and
+    // Node reads the limit at startup.
     const enter = ['/bin/sh', '-c', 'echo $$ > "$0"; exec "$@"', this.#procs ?? '']
     const [command, ...args] = this.#procs === undefined ? words : [...enter, ...words]
     const child = spawn(command as string, args, { stdio: ['ignore', 'pipe', 'pipe', 'ipc'] })
@@ -78,7 +78,7 @@ export class DroverProcess {
       if ((message as { kind?: string }).kind === 'ready') resolve(message as Record<string, unknown>)
     })
     child.on('exit', (code, signal) =>
-      reject(new Error(`drover ${this.args[0]} ended (${signal ?? code}):\n${this.#log}`)),
+      reject(new Error(`drover ${this.args[0]} exited (${signal ?? code}):\n${this.#log}`)),
     )
     const timer = setTimeout(
       () => reject(new Error(`drover ${this.args[0]} was not ready in time:\n${this.#log}`)),
@@ -91,7 +91,7 @@ export class DroverProcess {
     }
   }
 
-  /** Waits for a line of the log. A line may arrive after its effect, and even after the end of the process. */
+  /** Waits for a log line. A line may arrive after its effect, and even after the process has exited. */
   async logged(line: RegExp): Promise<void> {
     await waitFor(`${line} in the log`, LOGGED_MS, () => {
       assert.match(this.#log, line)
@@ -101,7 +101,8 @@ export class DroverProcess {
 
   /**
    * Sends a signal and returns the exit code.
-   * @throws if the process has not ended after two minutes; it is then killed
+   *
+   * @throws if the process has not exited after two minutes; it is then killed
    */
   async kill(signal: NodeJS.Signals): Promise<number | null> {
     const child = this.#child
@@ -111,7 +112,7 @@ export class DroverProcess {
     return ended
   }
 
-  /** Closes the channel to the process, as the end of its supervisor does. */
+  /** Closes the IPC channel to the process, as happens when its supervisor exits. */
   disconnect(): void {
     this.#child?.disconnect()
   }
@@ -122,7 +123,8 @@ export class DroverProcess {
   }
 
   /**
-   * Waits until the process ends by itself, and returns its exit code.
+   * Waits until the process exits by itself, and returns its exit code.
+   *
    * @throws if that takes more than two minutes; it is then killed
    */
   async ended(): Promise<number | null> {
@@ -131,19 +133,23 @@ export class DroverProcess {
     return endOf(child, this.args)
   }
 
-  /** Stops the process in order. Sends SIGKILL if that takes too long. */
+  /** Stops the process gracefully. Sends SIGKILL if that takes too long. */
   async stop(): Promise<void> {
     const force = setTimeout(() => this.#child?.kill('SIGKILL'), STOP_MS)
     await this.kill('SIGTERM')
     clearTimeout(force)
   }
 
-  /** Runs a command that ends by itself. @throws if that takes more than two minutes; it is then killed */
+  /**
+   * Runs a command to completion.
+   *
+   * @throws if that takes more than two minutes; it is then killed
+   */
   static run(...args: readonly string[]): Promise<Ended> {
     return DroverProcess.runFrom(PROJECT, ...args)
   }
 
-  /** As `run`, with the source in another folder. */
+  /** Like `run`, with the source in another directory. */
   static async runFrom(project: string, ...args: readonly string[]): Promise<Ended> {
     const child = spawn(process.execPath, wordsOf(project, args), { stdio: ['ignore', 'pipe', 'pipe'] })
     let output = ''
@@ -158,7 +164,7 @@ export class DroverProcess {
 
 function wordsOf(project: string, args: readonly string[]): string[] {
   const [bundle, source] = [join(project, 'dist', 'main.js'), join(project, 'src', 'cli', 'main.ts')]
-  // The clone of another release runs its sources, because its bundle may be old.
+  // A clone of another release runs from its sources, because its bundle may be stale.
   const isBundled = process.env['TEST_DROVER_MAIN'] === bundle || !existsSync(source)
   return ['--disable-warning=ExperimentalWarning', isBundled ? bundle : source, ...args]
 }
@@ -167,7 +173,7 @@ function endOf(child: ChildProcess, args: readonly string[]): Promise<number | n
   return new Promise((resolve, reject) => {
     const timer = setTimeout(() => {
       child.kill('SIGKILL')
-      reject(new Error(`drover ${args.join(' ')} has not ended after ${END_MS / 1_000} s`))
+      reject(new Error(`drover ${args.join(' ')} did not exit within ${END_MS / 1_000} s`))
     }, END_MS)
     child.once('exit', (code) => {
       clearTimeout(timer)
@@ -176,7 +182,7 @@ function endOf(child: ChildProcess, args: readonly string[]): Promise<number | n
   })
 }
 
-/** The processes that `parent` has started, with their command lines. For Linux. */
+/** Returns the child processes of `parent`, with their command lines. Linux only. */
 export function childrenOf(parent: number | undefined): { readonly pid: number; readonly words: string[] }[] {
   const numbers = readdirSync('/proc').filter((name) => /^\d+$/.test(name))
   return numbers.flatMap((pid) => {
@@ -186,7 +192,7 @@ export function childrenOf(parent: number | undefined): { readonly pid: number; 
       if (Number(owner) !== parent) return []
       return [{ pid: Number(pid), words: readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0') }]
     } catch {
-      return [] // the process has ended meanwhile
+      return [] // the process has exited in the meantime
     }
   })
 }

@@ -1,17 +1,14 @@
-/** TCP ports for the processes of tests. */
+/** Allocates TCP ports for test processes. */
 import { createServer, type ListenOptions, type Server } from 'node:net'
 
-/**
- * Below the range that systems use for outgoing connections, so that the port of a killed process stays free
- * until its restart.
- */
+/** Below the ephemeral port range, so that the port of a killed process stays free until its restart. */
 const PORTS = { from: 10_000, to: 32_000 }
 
-/** A port that no other test gets while this process runs, even if nothing listens on it yet. */
+/** Returns a port that no other test gets while this process runs, even if nothing listens on it yet. */
 export async function freePort(): Promise<number> {
   for (;;) {
     const port = PORTS.from + Math.floor(Math.random() * (PORTS.to - PORTS.from))
-    // Linux frees the name of an abstract socket when its process ends.
+    // Linux releases the name of an abstract socket when its process exits.
     if (process.platform === 'linux' && !(await listen({ path: `\0drover-test-port-${port}` }))) continue
     const server = await listen({ port, host: '127.0.0.1' })
     if (server === undefined) continue
@@ -20,7 +17,9 @@ export async function freePort(): Promise<number> {
   }
 }
 
-/** Undefined if the address is taken. The server does not keep the process alive. */
+/**
+ * Listens on an address, or returns undefined if it is in use. The server does not keep the process alive.
+ */
 function listen(address: ListenOptions): Promise<Server | undefined> {
   return new Promise((resolve, reject) => {
     const server = createServer()

@@ -1,4 +1,4 @@
-/** HAProxy as a plain balancer: each request goes to the next server that is up. */
+/** Runs HAProxy as a plain round-robin load balancer: each request goes to the next server that is up. */
 import { spawn } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-/** A simple JSON-RPC client. */
+/** A minimal JSON-RPC client for tests. */
 import { postText } from './post-text.ts'
 
 export interface RpcAnswer {
@@ -22,6 +22,7 @@ export async function post(
   })
 }
 
+/** Sends one call and returns its response, which may be an error. */
 export async function answer(
   url: string,
   method: string,
@@ -32,7 +33,11 @@ export async function answer(
   return JSON.parse(await postText(url, body, { signal })) as RpcAnswer
 }
 
-/** Returns the result of a call. @throws if the answer is an error */
+/**
+ * Sends one call and returns its result.
+ *
+ * @throws if the response is an error
+ */
 export async function result(url: string, method: string, params: readonly unknown[] = []): Promise<unknown> {
   const { result: value, error } = await answer(url, method, params)
   if (error !== undefined) throw new Error(`${method}: ${error.code} ${error.message}`)
@@ -51,7 +56,7 @@ export async function resultsOf(
       .slice(at, at + size)
       .map(([method, params], id) => ({ jsonrpc: '2.0', id, method, params }))
     const answers = JSON.parse(await postText(url, JSON.stringify(batch))) as RpcAnswer[]
-    if (!Array.isArray(answers)) throw new Error(`a batch was refused: ${JSON.stringify(answers)}`)
+    if (!Array.isArray(answers)) throw new Error(`a batch was rejected: ${JSON.stringify(answers)}`)
     const byId = new Map(answers.map((one) => [one.id, one]))
     for (const { id, method } of batch) {
       const one = byId.get(id)

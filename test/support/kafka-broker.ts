@@ -11,7 +11,7 @@ const HEAP_MB = 256
 const COMMAND_HEAP_MB = 64
 const READY_MS = 90_000
 const READY_LINE = 'Kafka Server started'
-/** base64url of 16 bytes. */
+/** A Kafka cluster ID: 16 bytes in base64url. */
 const CLUSTER_ID = 'ZHJvdmVyLXRlc3QtY2x1cw'
 /** The registration of a killed broker must expire before it can restart. */
 const SESSION_MS = 3_000
@@ -22,7 +22,7 @@ export interface BrokerOptions {
   readonly listeners?: readonly string[]
   /** Lines of server.properties that extend or replace the defaults. */
   readonly settings?: Readonly<Record<string, string>>
-  /** Further arguments for formatting the data folder, such as SCRAM users. */
+  /** Extra arguments for formatting the data directory, such as SCRAM users. */
   readonly format?: readonly string[]
 }
 
@@ -51,7 +51,7 @@ export class KafkaBroker {
       ...format,
       ...(options.format ?? []),
     ])
-    if (status !== 0) throw new Error(`Kafka's folder was not formatted: ${stderr}${stdout}`)
+    if (status !== 0) throw new Error(`cannot format Kafka's data directory: ${stderr}${stdout}`)
   }
 
   /** Resolves when the broker reports that it has started. */
@@ -76,7 +76,7 @@ export class KafkaBroker {
     const ended = await waitFor('Kafka to start', READY_MS, () =>
       child.exitCode !== null || said().includes(READY_LINE) ? child.exitCode !== null : undefined,
     )
-    if (ended) throw new Error(`Kafka ended: ${said().slice(-LOG_SHOWN)}`)
+    if (ended) throw new Error(`Kafka exited: ${said().slice(-LOG_SHOWN)}`)
   }
 
   async stop(signal: 'SIGTERM' | 'SIGKILL' = 'SIGTERM'): Promise<void> {
@@ -89,7 +89,11 @@ export class KafkaBroker {
     await promise
   }
 
-  /** Runs one of Kafka's own commands, named by its class, against this broker. @throws with its output */
+  /**
+   * Runs one of Kafka's command-line tools, given by its class name, against this broker.
+   *
+   * @throws with the tool's output if it fails
+   */
   command(name: string, ...args: readonly string[]): void {
     const words = [
       ...javaOptions(),
@@ -120,9 +124,9 @@ export class KafkaBroker {
   }
 }
 
-/** The broker that leads a topic's only partition. `brokers` must be in order of creation. */
+/** Returns the broker that leads a topic's only partition. `brokers` must be in order of creation. */
 export async function leadingBroker(brokers: readonly KafkaBroker[], topic: string): Promise<KafkaBroker> {
-  // Loading it takes most of a second, and few of the tests that import this file need it.
+  // Loading the Kafka client takes most of a second, and few of the tests that import this file need it.
   const { openKafkaClient } = await import('#feed/kafka/client.ts')
   const addresses = brokers.map(({ address }) => address)
   const asked = openKafkaClient(addresses, { tlsAuthorities: undefined, sasl: undefined })
@@ -156,7 +160,8 @@ export async function makeBrokers(
 
 function javaOptions(): string[] {
   if (!existsSync(KAFKA_LIBS)) throw new Error('Kafka is not installed: npm run setup:peers')
-  // Tests are too short for the second compiler to pay off, and verifying the classes is a quarter of a start.
+  // Tests are too short for the JVM's optimizing compiler to pay off, and bytecode verification takes a
+  // quarter of the startup time.
   const unverified = ['-XX:+UnlockDiagnosticVMOptions', '-XX:-BytecodeVerificationRemote']
   return ['-XX:+UseSerialGC', '-XX:TieredStopAtLevel=1', ...unverified, '-cp', `${KAFKA_LIBS}/*`]
 }

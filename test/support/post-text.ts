@@ -4,14 +4,14 @@ import * as https from 'node:https'
 import { buffer } from 'node:stream/consumers'
 import { gunzipSync } from 'node:zlib'
 
-/** An idle connection is closed before Node's own servers would close it, after 5 s. */
+/** Idle connections are closed before Node's own servers would close them, which is after 5 s. */
 const KEPT = { keepAlive: true, timeout: 4_000 }
 const PLAIN = { request: http.request, agent: new http.Agent(KEPT) }
 const SECURE = { request: https.request, agent: new https.Agent(KEPT) }
 
-/** The connection could not be made, or it broke. */
+/** The connection could not be established, or it broke. */
 export class NoConnection extends Error {
-  /** Of the system, for example ECONNRESET. */
+  /** The system error code, for example ECONNRESET. */
   readonly code: string | undefined
 
   constructor(url: string, cause: NodeJS.ErrnoException) {
@@ -21,8 +21,9 @@ export class NoConnection extends Error {
 }
 
 /**
- * Posts JSON, and returns the body of the answer, whatever its status. An answer in gzip is expanded.
- * @throws NoConnection, or the reason of the signal
+ * Posts JSON and returns the response body, whatever the status. A gzip response is decompressed.
+ *
+ * @throws `ConnectionError`, or the abort reason of the signal
  */
 export async function postText(
   url: string,

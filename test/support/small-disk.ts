@@ -34,7 +34,7 @@ export function mountSmallDisk(dir: string, megabytes: number): SmallDisk {
   }
 }
 
-/** The reason why this machine cannot mount one; undefined if it can. */
+/** Returns why this machine cannot mount a small file system, or undefined if it can. */
 export function smallDisksMissing(): string | undefined {
   const dir = mkdtempSync(join(tmpdir(), 'drover-mount-'))
   try {
@@ -52,7 +52,7 @@ export function smallDisksMissing(): string | undefined {
  * @throws if `prlimit` is missing
  */
 export function limitFileSize(pid: number, bytes: number | undefined): void {
-  // Only the soft limit, because raising the hard limit again needs root rights.
+  // Set only the soft limit, because raising the hard limit again requires root.
   run('prlimit', '--pid', String(pid), `--fsize=${bytes ?? 'unlimited'}:unlimited`)
 }
 

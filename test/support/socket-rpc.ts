@@ -1,7 +1,10 @@
-/** JSON-RPC over the socket of an execution client (`geth.ipc`). Each answer ends with a line break. */
+/**
+ * A JSON-RPC client for the IPC socket of an execution client (`geth.ipc`). Each response ends with a
+ * newline.
+ */
 import { connect } from 'node:net'
 
-/** Sends one request or batch on a connection of its own, and returns the answer's text. */
+/** Sends one request or batch on a new connection, and returns the response text. */
 export function askSocket(path: string, text: string): Promise<string> {
   const { promise, resolve, reject } = Promise.withResolvers<string>()
   const socket = connect(path, () => socket.write(text))
@@ -14,11 +17,15 @@ export function askSocket(path: string, text: string): Promise<string> {
     socket.destroy()
   })
   socket.on('error', reject)
-  socket.on('close', () => reject(new Error(`${path} has closed the connection`)))
+  socket.on('close', () => reject(new Error(`${path} closed the connection`)))
   return promise
 }
 
-/** Returns the result of a call. @throws if the answer is an error */
+/**
+ * Sends one call and returns its result.
+ *
+ * @throws if the response is an error
+ */
 export async function socketResult(
   path: string,
   method: string,

@@ -1,4 +1,4 @@
-/** A user who subscribes over a WebSocket, and keeps everything that comes. */
+/** A WebSocket subscriber for tests, which records every notification that it receives. */
 import { WebSocket } from 'ws'
 
 export const KINDS = ['newHeads', 'logs', 'transactionReceipts'] as const
@@ -7,14 +7,18 @@ export type Kind = (typeof KINDS)[number]
 export interface Subscriber {
   /** The results of each subscription, in order. */
   readonly events: Readonly<Record<Kind, unknown[]>>
-  /** The cursor of the last event of each kind, where cursors are asked for. */
+  /** The cursor of the last event of each kind, if cursors were requested. */
   readonly cursors: Partial<Record<Kind, string>>
-  /** Resolves with the code when the connection is closed. */
+  /** Resolves with the close code when the connection closes. */
   readonly closed: Promise<number>
   close(): void
 }
 
-/** @param before an earlier subscriber to resume from, or `cursors` to start a new one with cursors */
+/**
+ * Connects and subscribes to all `KINDS`.
+ *
+ * @param before an earlier subscriber to resume from, or `cursors` to start a new one with cursors
+ */
 export async function subscribe(url: string, before?: Subscriber | 'cursors'): Promise<Subscriber> {
   const socket = new WebSocket(url.replace(/^http/, 'ws'))
   const { events, cursors }: Pick<Subscriber, 'events' | 'cursors'> =

@@ -66,7 +66,7 @@ const RULES = {
     expression: `${byCluster('max', condition('replica', 'feed/disputed'))} == 1`,
     for: '0s',
   },
-  clientGone: {
+  clientDown: {
     name: 'DroverClientDown',
     expression: noClient,
     for: '30s',

@@ -1,4 +1,7 @@
-/** Blocks and receipts as execution clients write them in JSON-RPC. Only the header's hash is checked here. */
+/**
+ * Decodes blocks and receipts from an execution client's JSON-RPC responses. Hashes are checked here; the
+ * roots in the header are checked by `verify-block.ts`.
+ */
 import {
   jsonBigint,
   jsonBytes,
@@ -18,7 +21,12 @@ import { blockFromRlp } from './block-rlp.ts'
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
 
-/** True where the JSON of a block does not show all bytes of a transaction. @throws Fault chain/malformed */
+/**
+ * Returns whether the block has a system transaction that cannot be rebuilt from JSON, so that the caller
+ * must also fetch `debug_getRawBlock`.
+ *
+ * @throws Fault chain/malformed
+ */
 export function needsRawBlock(value: unknown): boolean {
   return jsonList(jsonObject(value, 'block')['transactions'], 'transactions').some((one) => {
     const system = systemTypeOf(Number(jsonObject(one, 'a transaction')['type']))
@@ -27,8 +35,11 @@ export function needsRawBlock(value: unknown): boolean {
 }
 
 /**
- * With the senders that the client claims, and without ommers: JSON has only their hashes.
- * @param rawBlock the result of debug_getRawBlock, where {@link needsRawBlock} says so
+ * Decodes a JSON-RPC block with full transactions. Senders are taken from the client unverified. Ommers are
+ * left empty, because the JSON has only their hashes.
+ *
+ * @param hash the expected block hash
+ * @param rawBlock the result of `debug_getRawBlock`, required if {@link needsRawBlock} returns true
  * @throws Fault chain/*
  */
 export function blockFromJson(value: unknown, hash: BlockHash, rawBlock?: unknown): Block {
@@ -45,14 +56,20 @@ export function blockFromJson(value: unknown, hash: BlockHash, rawBlock?: unknow
   }
 }
 
-/** @throws Fault chain/*, also where the header has another hash */
+/**
+ * Decodes the header of a JSON-RPC block and checks that it has the expected hash.
+ *
+ * @throws Fault chain/*, including chain/malformed if the hash differs
+ */
 export function headerOf(json: unknown, hash: BlockHash): Header {
   const header = headerFromJson(json)
   if (header.hash === hash) return header
-  throw new Fault('chain/malformed', `the fields of its header hash to ${header.hash}`, { field: 'hash' })
+  throw new Fault('chain/malformed', `unexpected block hash: header hashes to ${header.hash}`, {
+    field: 'hash',
+  })
 }
 
-/** EIP-4895; amounts are Gwei. */
+/** Decodes a withdrawal (EIP-4895). The amount is in Gwei. */
 function withdrawalFromJson(value: unknown): Withdrawal {
   const json = jsonObject(value, 'withdrawal')
   return {
@@ -63,7 +80,12 @@ function withdrawalFromJson(value: unknown): Withdrawal {
   }
 }
 
-/** The fields that the receipts root covers. `type` is that of the transaction. @throws Fault chain/malformed */
+/**
+ * Decodes the consensus fields of a JSON-RPC receipt, which are those that the receipts root covers.
+ *
+ * @param type the transaction's type
+ * @throws Fault chain/malformed
+ */
 export function receiptFromJson(value: unknown, type: number): Receipt {
   const json = jsonObject(value, 'receipt')
   const root = json['root'] ?? '0x'

@@ -1,6 +1,6 @@
 /**
- * References to blocks, and byte types of the chain. A block reference is number *and* hash; a number alone
- * is only a height.
+ * Block references and the branded types for hashes and addresses. A reference holds both number and hash,
+ * because a number alone does not identify a block across reorgs.
  */
 import type { Hex } from '#lib/bytes.ts'
 
@@ -23,12 +23,12 @@ export interface BlockRef {
   readonly hash: BlockHash
 }
 
-/** The same block, not just the same height. */
+/** Returns whether two references have the same number and hash. */
 export function sameBlock(a: BlockRef, b: BlockRef): boolean {
   return a.number === b.number && a.hash === b.hash
 }
 
-/** `12 0xabcdef…`, for logs and errors. */
+/** Formats a block reference for logs and errors, such as `12 0xabcdef01…`. */
 export function describeBlock(ref: BlockRef): string {
   return `${ref.number} ${ref.hash.slice(0, 10)}…`
 }

@@ -14,10 +14,14 @@ import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 /** A block without the senders of its transactions. */
 export type SenderlessBlock = Omit<Block, 'senders'>
 
-/** @throws Fault chain/rlp, chain/malformed */
+/**
+ * Decodes a block from its RLP item. Senders are not recovered.
+ *
+ * @throws Fault chain/rlp, chain/malformed
+ */
 export function blockFromRlp(item: RlpItem): SenderlessBlock {
   const [header, transactions, ommers, withdrawals, ...rest] = rlpList(item, 'a block')
-  if (rest.length > 0) throw new Fault('chain/malformed', 'a block has at most four parts')
+  if (rest.length > 0) throw new Fault('chain/malformed', 'block RLP must have at most four elements')
   return {
     header: headerFromRlp(encodeRlp(rlpList(header, 'a header'))),
     transactions: rlpList(transactions, 'transactions').map(transactionFromItem),
@@ -34,13 +38,13 @@ function transactionFromItem(item: RlpItem): Transaction {
   if (!(item instanceof Uint8Array)) return decodeTransaction(encodeRlp(item))
   const transaction = decodeTransaction(item)
   if (transaction.type === 0)
-    throw new Fault('chain/malformed', 'a transaction of type 0 is wrapped in bytes')
+    throw new Fault('chain/malformed', 'legacy transaction must be an RLP list, not a byte string')
   return transaction
 }
 
 function withdrawalFromItem(item: RlpItem): Withdrawal {
   const list = rlpList(item, 'a withdrawal')
-  if (list.length !== 4) throw new Fault('chain/malformed', 'a withdrawal has four fields')
+  if (list.length !== 4) throw new Fault('chain/malformed', 'withdrawal must have four fields')
   return {
     index: rlpBigint(list[0], 'index', 8),
     validatorIndex: rlpBigint(list[1], 'validatorIndex', 8),
@@ -49,6 +53,7 @@ function withdrawalFromItem(item: RlpItem): Withdrawal {
   }
 }
 
+/** Encodes a block as RLP. The withdrawals list is included only if the block has one. */
 export function encodeBlock(block: SenderlessBlock): Uint8Array {
   const transactions = block.transactions.map(({ type, raw }): RlpItem => (type === 0 ? decodeRlp(raw) : raw))
   const parts: RlpItem[] = [
@@ -60,7 +65,10 @@ export function encodeBlock(block: SenderlessBlock): Uint8Array {
   return encodeRlp(parts)
 }
 
-/** Length of the block's RLP, for `size` in eth_getBlock. */
+/**
+ * Computes the length of the block's RLP in bytes without encoding it, for the `size` field of JSON-RPC
+ * blocks.
+ */
 export function blockSize({ header, transactions, ommers, withdrawals }: SenderlessBlock): number {
   const list = (length: number): number =>
     length + (length < 56 ? 1 : length < 0x100 ? 2 : length < 0x10000 ? 3 : length < 0x1000000 ? 4 : 5)

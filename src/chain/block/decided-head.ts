@@ -1,4 +1,7 @@
-/** One decided state of the feed, and the feed position that decided it. Heads are ordered by position alone, never by number. */
+/**
+ * The result of fork choice at one feed position: the head, safe and finalized blocks. Heads are ordered by
+ * feed position alone, never by block number. See `docs/fork-choice.md`.
+ */
 import { type BlockRef, sameBlock } from './block-ref.ts'
 
 export interface DecidedHead {
@@ -8,6 +11,7 @@ export interface DecidedHead {
   readonly finalized: BlockRef
 }
 
+/** Returns whether two heads have the same feed position and the same head, safe and finalized blocks. */
 export function sameHead(a: DecidedHead, b: DecidedHead): boolean {
   return (
     a.position === b.position &&

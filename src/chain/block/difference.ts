@@ -1,6 +1,6 @@
-/** A field of a header that differs from what the block or the rules give. */
+/** The result type of block and header validation: a header field that does not have the value it should. */
 export interface Difference {
-  /** The header's field. */
+  /** The name of the header field. */
   readonly field: string
   /** The value in the header. */
   readonly expected: string
@@ -8,7 +8,9 @@ export interface Difference {
 }
 
 /**
- * As in every `Difference`, `computed` is the value by the rules and `expected` is the value in the header.
+ * Compares a header field with its computed value.
+ *
+ * @returns undefined if they are equal. As in every `Difference`, `expected` is the value in the header.
  */
 export function differs(
   field: string,

@@ -11,7 +11,7 @@ const parent = (fields: Partial<Header>): Header => fields as Header
 const osaka: BlobParameters = { target: 6, max: 9, baseFeeUpdateFraction: 5_007_716n }
 const rules = (fork: Rules['fork']): Rules => ({ chainId: 1n, fork, set: ETHEREUM })
 
-test('the approximation of the exponential equals that of EIP-4844, including its rounding', () => {
+test('fakeExponential matches EIP-4844, including its rounding', () => {
   const cases = [
     [1n, 0n, 1n, 1n], [38493n, 0n, 1000n, 38493n], [0n, 1234n, 2345n, 0n], [1n, 2n, 1n, 6n], [1n, 4n, 2n, 6n], [1n, 3n, 1n, 16n],
     [1n, 6n, 2n, 18n], [1n, 4n, 1n, 49n], [1n, 8n, 2n, 50n], [10n, 8n, 2n, 542n], [11n, 8n, 2n, 596n], [1n, 5n, 1n, 136n],
@@ -22,7 +22,7 @@ test('the approximation of the exponential equals that of EIP-4844, including it
   }
 })
 
-test('a blob costs at least 1 wei per gas, and an excess that no chain can reach is refused', () => {
+test('blobBaseFee is at least 1 wei and rejects an unreachable excess', () => {
   assert.equal(blobBaseFee(0n, osaka), 1n)
   assert.throws(
     () => blobBaseFee(2n ** 63n, osaka),
@@ -30,7 +30,7 @@ test('a blob costs at least 1 wei per gas, and an excess that no chain can reach
   )
 })
 
-test('the base fee moves by at most an eighth, up by at least 1 (EIP-1559)', () => {
+test('nextBaseFee changes by at most 1/8 and rises by at least 1 wei (EIP-1559)', () => {
   const of = (gasUsed: bigint, baseFeePerGas = 1_000_000_000n): bigint =>
     nextBaseFee(parent({ gasLimit: 20_000_000n, gasUsed, baseFeePerGas }))
   assert.equal(of(10_000_000n), 1_000_000_000n)
@@ -42,7 +42,7 @@ test('the base fee moves by at most an eighth, up by at least 1 (EIP-1559)', () 
   assert.equal(nextBaseFee(parent({ gasLimit: 8_000_000n, gasUsed: 1n })), 1_000_000_000n)
 })
 
-test('excess blob gas is the gas used above the target', () => {
+test('nextExcessBlobGas accumulates blob gas used above the target', () => {
   const next = (excess: bigint, blobs: bigint): bigint =>
     nextExcessBlobGas(
       parent({ excessBlobGas: excess, blobGasUsed: blobs * 131_072n }),
@@ -55,7 +55,7 @@ test('excess blob gas is the gas used above the target', () => {
   assert.equal(next(1_310_720n, 5n), 1_179_648n)
 })
 
-test('from Osaka on, excess blob gas does not fall while execution costs more than blobs (EIP-7918)', () => {
+test('nextExcessBlobGas does not fall below the reserve price from Osaka on (EIP-7918)', () => {
   const next = (baseFeePerGas: bigint): bigint =>
     nextExcessBlobGas(
       parent({ excessBlobGas: 1_310_720n, blobGasUsed: 3n * 131_072n, baseFeePerGas }),

@@ -13,19 +13,21 @@ const BLOB_BASE_COST = 8_192n
 const INITIAL_BASE_FEE = 1_000_000_000n
 
 /**
- * e^177 is the largest power below 2^256. No fee can be higher, and the limit bounds the steps of the sum.
+ * e^177 is the largest power of e below 2^256, so no fee can be higher. The limit also bounds the number of
+ * terms in the Taylor series.
  */
 const EXPONENT_MAX = 177n
 
 /**
- * EIP-4844's approximation of factor · e^(numerator / denominator).
- * @throws Fault chain/malformed where the result would not fit in 256 bits
+ * Approximates factor · e^(numerator / denominator), as `fake_exponential` of EIP-4844 does.
+ *
+ * @throws Fault chain/malformed if the result would not fit in 256 bits
  */
 export function fakeExponential(factor: bigint, numerator: bigint, denominator: bigint): bigint {
   if (numerator / denominator > EXPONENT_MAX)
     throw new Fault(
       'chain/malformed',
-      `no chain can reach excess blob gas of ${numerator} (update fraction ${denominator})`,
+      `excess blob gas ${numerator} is out of range (update fraction ${denominator})`,
     )
   let sum = 0n
   let term = factor * denominator
@@ -36,12 +38,19 @@ export function fakeExponential(factor: bigint, numerator: bigint, denominator: 
   return sum / denominator
 }
 
-/** Wei per blob gas in a block with this excess. */
+/**
+ * Computes the blob base fee, in wei per blob gas, of a block with this excess blob gas (EIP-4844).
+ *
+ * @throws Fault chain/malformed if the fee would not fit in 256 bits
+ */
 export function blobBaseFee(excessBlobGas: bigint, { baseFeeUpdateFraction }: BlobParameters): bigint {
   return fakeExponential(MIN_BLOB_BASE_FEE, excessBlobGas, baseFeeUpdateFraction)
 }
 
-/** The excess blob gas of the block after `parent`, under the rules of the new block. */
+/**
+ * Computes the excess blob gas of the child of `parent` (EIP-4844, EIP-7918). `rules` and `blob` are the
+ * child's.
+ */
 export function nextExcessBlobGas(parent: Header, rules: Rules, blob: BlobParameters): bigint {
   if (blob.max === 0) return 0n
   const excess = parent.excessBlobGas ?? 0n
@@ -57,7 +66,10 @@ export function nextExcessBlobGas(parent: Header, rules: Rules, blob: BlobParame
   return excess + used - target
 }
 
-/** EIP-1559: wei per gas of the block after `parent`, by default with Ethereum's parameters. */
+/**
+ * Computes the base fee, in wei per gas, of the child of `parent` (EIP-1559). The parameters default to
+ * Ethereum's.
+ */
 export function nextBaseFee(
   parent: Pick<Header, 'baseFeePerGas' | 'gasLimit' | 'gasUsed'>,
   { elasticity = 2n, denominator = 8n } = {},

@@ -1,4 +1,7 @@
-/** A frame: all of one block, self-contained and proven, as masters publish it and replicas apply it. */
+/**
+ * The frame, Drover's unit of replication: a block with its receipts and state delta. Masters verify and
+ * publish frames, and replicas apply them without any other input.
+ */
 import type { Address, BlockRef } from './block-ref.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -25,19 +28,20 @@ export interface Block {
   readonly ommers: readonly Header[]
   /** From Shanghai on. */
   readonly withdrawals?: readonly Withdrawal[]
-  /** Calls that the chain's consensus has made without a record in the block. No frame has them. */
+  /**
+   * System calls that the consensus engine made but that the block does not record. Never part of a frame.
+   */
   readonly systemCalls?: readonly SystemCall[]
 }
 
-/** How a frame's delta was proven (architecture §8), weakest first. */
+/** Proof levels: how thoroughly a frame's delta was verified, weakest first. See `docs/proof.md`. */
 export const LEVELS = ['none', 'receipts', 'agreed', 'root', 'hash'] as const
 export type Level = (typeof LEVELS)[number]
 
 /**
- * Whether a block of the chain is proven at least as strongly as `wanted`. `root` and `hash` are equally
- * strong.
- * @param agree the number of masters that the cluster requires to derive each block; above 1 every block is
- * `agreed`
+ * Returns whether a canonical block meets the proof level `wanted`. `root` and `hash` are equally strong.
+ *
+ * @param agree how many masters must derive each block; above 1, every block is at least `agreed`
  */
 export function isProven(level: Level, wanted: Level, agree: number): boolean {
   const strength = (of: Level): number => LEVELS.indexOf(of === 'hash' ? 'root' : of)
@@ -52,16 +56,20 @@ export interface Frame {
   readonly block: Block
   readonly receipts: readonly Receipt[]
   readonly delta: Delta
-  /** keccak-256, see `deltaHash`. */
+  /** keccak-256 of the delta's canonical bytes; see `deltaHash`. */
   readonly deltaHash: Uint8Array
-  /** Present on feeds that begin at a living client's block ({@link ValuesBefore}). */
+  /**
+   * The previous values of the changed keys. Present on attached feeds, which start at a running node's
+   * block.
+   */
   readonly before?: ValuesBefore
-  /** `claimed` senders came with the block from the client and are proven by its execution. */
+  /** `claimed`: the execution client supplied the senders, and executing the block verified them. */
   readonly senders: 'recovered' | 'claimed'
   readonly source: Source
   readonly level: Level
 }
 
+/** Returns the number and hash of a header as a block reference. */
 export function refOf(header: Header): BlockRef {
   return { number: header.number, hash: header.hash }
 }

@@ -1,6 +1,7 @@
+/** The head that an RPC request is bound to, which determines what its block tags resolve to. */
 import type { BlockRef } from './block-ref.ts'
 
-/** The blocks of the three tags, decided together at feed position `position`. */
+/** The `latest`, `safe` and `finalized` blocks, as fork choice decided them at feed position `position`. */
 export interface HeadContext {
   readonly position: number
   readonly head: BlockRef
@@ -9,7 +10,8 @@ export interface HeadContext {
 }
 
 /**
- * Requests that were read together from one connection. All use the head that the first bound request gets.
+ * Requests that were read together from one connection. They all share the head that the first of them is
+ * bound to.
  */
 export interface Burst {
   head: HeadContext | undefined

@@ -1,14 +1,14 @@
-/** The blocks that were removed and added when the cluster's head moved. */
+/** Head changes: the blocks removed from and added to the canonical chain when the cluster's head moves. */
 import type { BlockRef } from './block-ref.ts'
 
-/** Limit of blocks listed in one move. A longer move is reported without its blocks. */
+/** Maximum number of blocks listed in one move. A longer move is reported without its blocks. */
 export const MOVE_BLOCKS_MAX = 256
-/** Newest moves that a replica keeps for gateways that connect. */
+/** Number of recent moves that a replica retains for newly connected gateways. */
 export const MOVES_KEPT_MAX = 64
 
-/** The way from one head to another. */
+/** The path from the old head to the new one. */
 export interface HeadChange {
-  /** The newest block that both chains have. */
+  /** The common ancestor of the two heads. */
   readonly join: BlockRef
   /** Newest first. */
   readonly removed: readonly BlockRef[]
@@ -16,10 +16,10 @@ export interface HeadChange {
   readonly added: readonly BlockRef[]
 }
 
-/** One decision of the feed that moved the cluster's head. */
+/** A fork choice decision that moved the cluster's head. */
 export interface HeadMove {
-  /** The feed position that decided it. */
+  /** The feed position of the decision. */
   readonly position: number
-  /** `cut`: there are too many blocks. A reader asks for them by range. */
+  /** `cut` if there are too many blocks to list; the receiver must request them by range. */
   readonly change: HeadChange | 'cut'
 }

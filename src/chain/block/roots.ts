@@ -1,4 +1,7 @@
-/** The commitments of a header (roots, hashes, bloom), computed from the content of the block. */
+/**
+ * Computes the commitments in a block header (trie roots, hashes and the logs bloom) from the block's
+ * content.
+ */
 import { keccak256, sha256 } from '#wasm/keccak.ts'
 import { concatBytes, shortLived, toHex, trimZeros } from '#lib/bytes.ts'
 import { addLogs, BLOOM_BYTES, rememberingHash } from '#chain/transaction/bloom.ts'
@@ -13,11 +16,15 @@ import type { Transaction } from '#chain/transaction/transaction.ts'
 import { orderedTrieRoot, trieRoot } from '#chain/trie/trie-root.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
 
+/** Computes the header's `transactionsRoot`. */
 export function transactionsRoot(transactions: readonly Transaction[]): Uint8Array {
   return orderedTrieRoot(transactions.map(({ raw }) => raw))
 }
 
-/** The receipts root and the bloom. Each address and topic is hashed only once for both. */
+/**
+ * Computes the header's `receiptsRoot` and `logsBloom` in one pass, so that addresses and topics are not
+ * hashed twice.
+ */
 export function commitToReceipts(receipts: readonly Receipt[]): { root: Uint8Array; bloom: Uint8Array } {
   const bloom = new Uint8Array(BLOOM_BYTES)
   const hash = rememberingHash()
@@ -35,7 +42,7 @@ function committed(receipt: Receipt): Receipt {
   return { ...receipt, extra: [] }
 }
 
-/** EIP-4895. */
+/** Computes the header's `withdrawalsRoot` (EIP-4895). */
 export function withdrawalsRoot(withdrawals: readonly Withdrawal[]): Uint8Array {
   return orderedTrieRoot(withdrawals.map((withdrawal) => encodeRlp(withdrawalRlp(withdrawal))))
 }
@@ -44,16 +51,20 @@ export function withdrawalRlp({ index, validatorIndex, address, amount }: Withdr
   return [rlpOf(index), rlpOf(validatorIndex), address, rlpOf(amount)]
 }
 
+/** Computes the header's `ommersHash`: keccak-256 of the RLP list of ommer headers. */
 export function ommersHash(ommers: readonly Header[]): Uint8Array {
   return keccak256(encodeRlp(ommers.map(({ rlp }) => decodeRlp(rlp))))
 }
 
-/** EIP-7685: each request is type ‖ data; a request without data is left out. */
+/**
+ * Computes the header's `requestsHash` (EIP-7685). Each request is type ‖ data; requests without data are
+ * skipped.
+ */
 export function requestsHash(requests: readonly Uint8Array[]): Uint8Array {
   return sha256(concatBytes(...requests.filter(({ length }) => length > 1).map((request) => sha256(request))))
 }
 
-/** The state root of a small, complete state (a genesis). Slots with the value zero are left out. */
+/** Computes the root of a small, full state such as a genesis allocation. Zero slots are skipped. */
 export function stateRoot(accounts: readonly AccountChange[], slots: readonly SlotChange[]): Uint8Array {
   const storage = Map.groupBy(slots, ({ address }) => toHex(address))
   const entries = accounts.flatMap(({ address, after }) => {
@@ -65,7 +76,7 @@ export function stateRoot(accounts: readonly AccountChange[], slots: readonly Sl
   return trieRoot(entries)
 }
 
-/** The root of all slots of one account. */
+/** Computes an account's storage root from all of its slots. */
 export function storageRoot(slots: readonly SlotChange[]): Uint8Array {
   return trieRoot(
     slots.flatMap(({ key, value }) => {

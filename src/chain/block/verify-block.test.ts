@@ -56,12 +56,12 @@ const block = (fields: Partial<HeaderFields> = {}): Block => ({
 
 const executed = { receipts, requests, gasUsed: receipts.at(-1)?.cumulativeGasUsed ?? 0n }
 
-test('a block with the content that its header commits to has no difference', () => {
+test('block verification accepts a block that matches its header', () => {
   assert.equal(blockDifference(block()), undefined)
   assert.equal(executionDifference(block(), executed), undefined)
 })
 
-test('a difference names the field and both values', () => {
+test('block verification reports the mismatched field and both values', () => {
   const other = new Uint8Array(32).fill(9)
   for (const field of ['transactionsRoot', 'ommersHash', 'withdrawalsRoot'] as const) {
     const difference = blockDifference(block({ [field]: other }))
@@ -85,7 +85,7 @@ test('a difference names the field and both values', () => {
   assert.equal(executionDifference(block({ logsBloom: new Uint8Array(256) }), executed)?.field, 'logsBloom')
 })
 
-test('a field that only one side has is a difference', () => {
+test('block verification reports a field that is present on only one side', () => {
   const { withdrawals: _, ...without } = block()
   assert.equal(blockDifference(without)?.computed, 'none')
   assert.equal(executionDifference(block(), { ...executed, requests: undefined })?.computed, 'none')
@@ -94,19 +94,19 @@ test('a field that only one side has is a difference', () => {
   assert.equal(executionDifference(older, executed)?.expected, 'none')
 })
 
-test('the requests hash leaves out requests without data (EIP-7685)', () => {
+test('requestsHash skips requests without data (EIP-7685)', () => {
   const empty = fromHex('0xe3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855')
   assert.deepEqual(requestsHash([Uint8Array.of(0), Uint8Array.of(1)]), empty)
 })
 
-test('a decoded block equals the encoded one, and its size is the number of its bytes', () => {
+test('a block round-trips through RLP, and blockSize equals its encoded length', () => {
   const { senders: _, ...made } = block()
   const rlp = encodeBlock(made)
   assert.deepEqual(blockFromRlp(decodeRlp(rlp)), made)
   assert.equal(blockSize(made), rlp.length)
 })
 
-test('each part of a block has only one valid form', () => {
+test('blockFromRlp rejects non-canonical forms of each block element', () => {
   const { senders: _, ...made } = block()
   const parts = decodeRlp(encodeBlock(made)) as RlpItem[]
   const [header, items, , credits] = parts as [RlpItem[], RlpItem[], RlpItem[], RlpItem[][]]

@@ -1,6 +1,6 @@
 /**
- * Compares a block's content with the commitments of its header. Each check returns the first field that
- * differs.
+ * Block validation: compares a block's body and execution results with the commitments in its header. Each
+ * check returns the first field that differs.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
@@ -15,7 +15,12 @@ export type { Difference }
 /** Gas of one blob (EIP-4844). */
 export const GAS_PER_BLOB = 131_072n
 
-/** Checks the lists of a block, before its execution. */
+/**
+ * Checks the block body (transactions, ommers, withdrawals and blob gas) against the header. Needs no
+ * execution.
+ *
+ * @returns the first mismatch, or undefined
+ */
 export function blockDifference(block: Block): Difference | undefined {
   const { header, transactions, ommers, withdrawals } = block
   const own = systemTypeOf(transactions[0]?.type ?? 0)?.commitments?.(block)
@@ -32,7 +37,12 @@ export function blockDifference(block: Block): Difference | undefined {
   )
 }
 
-/** Checks the receipts only. A replica can do this without executing the block. */
+/**
+ * Checks receipts against the header's gas used, receipts root and bloom. A replica can do this without
+ * executing the block.
+ *
+ * @returns the first mismatch, or undefined
+ */
 export function receiptsDifference({ header }: Block, receipts: readonly Receipt[]): Difference | undefined {
   const gasUsed = receipts.at(-1)?.cumulativeGasUsed ?? 0n
   const { root, bloom } = commitToReceipts(receipts)
@@ -58,6 +68,12 @@ export interface Executed {
   readonly accessList?: Uint8Array
 }
 
+/**
+ * Checks execution results (gas, receipts, requests and block access list) against the header. The state root
+ * is not checked.
+ *
+ * @returns the first mismatch, or undefined
+ */
 export function executionDifference(
   block: Block,
   { receipts, requests, gasUsed, accessList }: Executed,

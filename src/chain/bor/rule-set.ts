@@ -1,6 +1,6 @@
 /**
- * The rule set of Polygon PoS, up to Giugliano. It follows bor's source and is judged by recorded blocks. It has not run
- * beside a real bor.
+ * The rule set of Polygon PoS, up to the Giugliano fork. It follows bor's source and is tested against
+ * recorded blocks, but has not been run with a live bor node.
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import { differs } from '#chain/block/difference.ts'
@@ -22,15 +22,15 @@ export const BOR_FORKS = [
 ] as const // biome-ignore format: one table
 export type BorFork = (typeof SHARED_FORKS | typeof BOR_FORKS)[number]
 
-/** The values of `config.bor` in a range of blocks in which none changes. */
+/** The values of `config.bor` for a range of blocks in which none of them changes. */
 export interface BorParameters {
-  /** True where the fork is active: in this range, or at another number. */
+  /** Returns whether the fork is active in this range, or at block `number` if given. */
   has(fork: BorFork, number?: number): boolean
   readonly sprintBlocks: number
   readonly burntContract: Address | undefined
   readonly coinbase: Address | undefined
   readonly stateReceiver: Address
-  /** Replaced contracts, by the number of their block. */
+  /** Contract code replacements, by block number. */
   readonly blockAlloc: ReadonlyMap<number, readonly Step[]>
 }
 
@@ -51,7 +51,8 @@ export function borRuleSet(parameters: BorParameters): RuleSet {
         ? differs('extraData', 'a seal', 'none')
         : gasLimitDifference(header, parent),
     nextBaseFee(parent) {
-      // From Dandeli on the target is not half of the limit, and later the producer chooses it.
+      // From Dandeli on, the gas target is no longer half the limit, and in later forks the producer chooses
+      // it.
       if (has('dandeli', parent.number)) return undefined
       const denominator = has('bhilai', parent.number) ? 64n : has('delhi', parent.number) ? 16n : 8n
       return nextBaseFee(parent, { denominator })
@@ -76,15 +77,15 @@ export function borRuleSet(parameters: BorParameters): RuleSet {
 }
 
 /**
- * Before Madhugiri the first block of a sprint may commit a span and state syncs. Only the state root
- * reflects them.
+ * Returns the steps that run after a block's transactions. Before Madhugiri, the first block of a sprint may
+ * commit a span and state syncs, which only the state root reflects.
  */
 function lastSteps({ header, systemCalls }: Block, { has, sprintBlocks, blockAlloc }: BorParameters) {
   const mayCommit = !(has('rio') && has('madhugiri')) && header.number % sprintBlocks === 0
   if (mayCommit && systemCalls === undefined)
     return {
       reason:
-        'before bor.madhugiriBlock a sprint begins with calls that its block does not contain: attach at a later block',
+        'before bor.madhugiriBlock, the first block of a sprint makes system calls that it does not record: attach at a later block',
     }
   const calls: Step[] = systemCalls?.length ? [{ kind: 'calls', calls: systemCalls }] : []
   return [...calls, ...(blockAlloc.get(header.number) ?? [])]

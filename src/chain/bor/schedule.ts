@@ -1,4 +1,7 @@
-/** The forks of Polygon PoS, from a genesis `config` in bor's format. All come by number, and so do changes of parameters. */
+/**
+ * Parses the fork schedule of Polygon PoS from a genesis `config` in bor's format. All forks and parameter
+ * changes activate by block number.
+ */
 import {
   jsonBigint,
   jsonBytes,
@@ -68,7 +71,7 @@ function read(json: JsonObject): ChainConfig {
   }
 }
 
-/** A value, and the number of the block from which it holds. */
+/** A value and the first block to which it applies. */
 type Entry<T> = readonly [from: number, value: T]
 
 function byNumber<T>(bor: JsonObject, key: string, parse: (value: unknown, what: string) => T): Entry<T>[] {
@@ -86,7 +89,7 @@ function ascending(numbers: readonly (number | undefined)[]): number[] {
   return [...new Set(numbers)].filter((number) => number !== undefined).sort((a, b) => a - b)
 }
 
-/** With or without 0x. */
+/** Parses an address with or without the 0x prefix. */
 function address(value: unknown, what: string): Uint8Array {
   return jsonFixed(String(value).replace(/^(0x)?/, '0x'), 20, what)
 }

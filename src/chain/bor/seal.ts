@@ -1,4 +1,7 @@
-/** The producer of a Polygon block. `extraData` begins with 32 free bytes, and ends with the producer's signature. */
+/**
+ * Recovers the producer of a Polygon block from its seal. `extraData` starts with 32 vanity bytes and ends
+ * with the producer's signature.
+ */
 import type { Address } from '#chain/block/block-ref.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpList } from '#chain/codec/rlp-fields.ts'
@@ -12,8 +15,10 @@ const SEAL_BYTES = 65
 const EXTRA_FIELD = 12
 
 /**
- * Undefined where the header has no valid seal, as in block 0.
- * @param signedFields the number of the header's first fields that the seal covers
+ * Recovers the address that signed a header.
+ *
+ * @param signedFields how many leading header fields the seal covers
+ * @returns undefined if the header has no valid seal, as in block 0
  */
 export function sealerOf({ rlp, extraData }: Header, signedFields: number): Address | undefined {
   if (extraData.length < VANITY_BYTES + SEAL_BYTES) return undefined

@@ -1,6 +1,6 @@
 /**
- * State syncs, type 0x7f (PIP-74): from Madhugiri on, the events of the bridge are the last transaction of their
- * block. Its bytes are a list of `[id, receiver, data, hash of the transaction on Ethereum]`.
+ * Polygon's state sync transaction, type 0x7f (PIP-74). From Madhugiri on, a block's bridge events form its
+ * last transaction, whose payload is a list of `[id, receiver, data, Ethereum transaction hash]`.
  */
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
@@ -23,8 +23,8 @@ export const STATE_SYNC: SystemType = {
 }
 
 /**
- * The call data for each event. The transaction lacks an event's time, log index and chain id. The state receiver
- * reads none of them, so they are filled in as bor does for traces.
+ * Builds the `commitState` calldata for each event. The transaction omits an event's time, log index and
+ * chain id. The state receiver reads none of them, so they are filled in as bor does for traces.
  */
 export function commitStateCalls(raw: Uint8Array, timestamp: number): Uint8Array[] {
   return eventsIn(raw).map((event) => {
@@ -37,7 +37,7 @@ export function commitStateCalls(raw: Uint8Array, timestamp: number): Uint8Array
 function eventsIn(raw: Uint8Array): Uint8Array[][] {
   return rlpList(decodeRlp(raw.subarray(1)), 'a state sync').map((event) => {
     const [id, receiver, data, hash, ...rest] = rlpList(event, 'an event')
-    if (rest.length > 0) throw new Fault('chain/malformed', 'an event of a state sync has four fields')
+    if (rest.length > 0) throw new Fault('chain/malformed', 'state sync event must have four fields')
     return [
       rlpOf(rlpBigint(id, 'id', 8)),
       rlpFixed(receiver, 20, 'receiver'),

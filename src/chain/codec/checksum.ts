@@ -1,8 +1,9 @@
-/** Addresses with a checksum in the case of their digits (EIP-55). */
+/** Mixed-case checksum encoding of addresses (EIP-55). */
 import { keccak256 } from '#wasm/keccak.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 
+/** Formats an address as 0x-prefixed hex with the EIP-55 checksum. */
 export function checksumText(address: Address): string {
   const digits = toHex(address).slice(2)
   const hash = toHex(keccak256(utf8(digits))).slice(2)

@@ -1,9 +1,17 @@
-/** Typed fields of JSON-RPC objects: quantities and data as execution clients write them. */
+/**
+ * Validating parsers for JSON-RPC values such as quantities and hex data. In each parser, `what` names the
+ * field for the error message.
+ */
 import { type Hex, tryFromHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 
 export type JsonObject = Readonly<Record<string, unknown>>
 
+/**
+ * Checks that a value is a JSON object and returns it.
+ *
+ * @throws Fault chain/malformed
+ */
 export function jsonObject(value: unknown, what: string): JsonObject {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     throw malformed(what, value, 'an object')
@@ -21,6 +29,11 @@ export function withKeysOf(known: readonly string[], value: unknown, what: strin
   )
 }
 
+/**
+ * Checks that a value is an array and returns it.
+ *
+ * @throws Fault chain/malformed
+ */
 export function jsonList(value: unknown, what: string): readonly unknown[] {
   if (!Array.isArray(value)) throw malformed(what, value, 'a list')
   return value
@@ -29,8 +42,10 @@ export function jsonList(value: unknown, what: string): readonly unknown[] {
 const WORD_MAX = 2n ** 256n - 1n
 
 /**
- * A quantity of at most 256 bits: `0x` and hex digits. Decimal numbers and decimal strings are accepted too,
- * because files contain them.
+ * Parses a hex quantity of at most 256 bits. Decimal numbers and decimal strings are accepted too, because
+ * files contain them.
+ *
+ * @throws Fault chain/malformed
  */
 export function jsonBigint(value: unknown, what: string): bigint {
   const quantity = quantityOf(value)
@@ -47,25 +62,44 @@ function quantityOf(value: unknown): bigint | undefined {
   return undefined
 }
 
+/**
+ * Parses a quantity below 2^53 as a number.
+ *
+ * @throws Fault chain/malformed
+ */
 export function jsonNumber(value: unknown, what: string): number {
   const number = jsonBigint(value, what)
   if (number > BigInt(Number.MAX_SAFE_INTEGER)) throw malformed(what, value, 'a quantity below 2^53')
   return Number(number)
 }
 
+/**
+ * Parses 0x-prefixed hex data of any length.
+ *
+ * @throws Fault chain/malformed
+ */
 export function jsonBytes(value: unknown, what: string): Uint8Array {
   const bytes = typeof value === 'string' ? tryFromHex(value) : undefined
   if (bytes === undefined) throw malformed(what, value, '0x and pairs of hex digits')
   return bytes
 }
 
+/**
+ * Parses 0x-prefixed hex data of exactly `length` bytes.
+ *
+ * @throws Fault chain/malformed
+ */
 export function jsonFixed(value: unknown, length: number, what: string): Uint8Array {
   const bytes = jsonBytes(value, what)
   if (bytes.length !== length) throw malformed(what, value, `${length} bytes of hex`)
   return bytes
 }
 
-/** A 32-byte hash as text, lower case. */
+/**
+ * Validates a 32-byte hash and returns it as lower-case hex.
+ *
+ * @throws Fault chain/malformed
+ */
 export function jsonHash(value: unknown, what: string): Hex {
   jsonFixed(value, 32, what)
   return (value as string).toLowerCase() as Hex

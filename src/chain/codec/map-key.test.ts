@@ -6,7 +6,7 @@ for (const [what, keyOf, length] of [
   ['an address', addressKey, 20],
   ['a word', wordKey, 32],
 ] as const)
-  test(`the key of ${what} depends on each of its bits, and on no byte around it`, () => {
+  test(`the map key of ${what} depends on every bit of it and on no neighbouring byte`, () => {
     const keys = new Set([keyOf(new Uint8Array(length))])
     for (let bit = 0; bit < 8 * length; bit++) {
       const bytes = new Uint8Array(length).fill(1 << (bit & 7), bit >> 3, (bit >> 3) + 1)

@@ -1,9 +1,10 @@
 /**
- * Addresses and words as keys of a `Map`. A key has two bytes in each character, so it is several times cheaper to make
- * and to hash than hex. One call makes it, because V8 would flatten a concatenated string at its first lookup.
+ * Converts addresses and 32-byte words to strings for use as `Map` keys. Each character packs two bytes,
+ * which is several times cheaper to build and hash than hex. The string is built in a single call, because V8
+ * would flatten a concatenated string on its first lookup.
  */
 
-/** Of the 20 bytes at `at`. */
+/** Returns the map key for the 20 bytes at offset `at`. */
 export function addressKey(b: Uint8Array, at = 0): string {
   return String.fromCharCode(
     pair(b, at), pair(b, at + 2), pair(b, at + 4), pair(b, at + 6), pair(b, at + 8),
@@ -11,7 +12,7 @@ export function addressKey(b: Uint8Array, at = 0): string {
   ) // biome-ignore format: one table
 }
 
-/** Of the 32 bytes at `at`. */
+/** Returns the map key for the 32 bytes at offset `at`. */
 export function wordKey(b: Uint8Array, at = 0): string {
   return String.fromCharCode(
     pair(b, at), pair(b, at + 2), pair(b, at + 4), pair(b, at + 6),

@@ -1,29 +1,48 @@
 /**
- * Decodes typed fields of RLP lists and encodes integers. An integer is big-endian without leading zeros;
- * zero is empty.
+ * Converts between RLP items and typed values. Integers are big-endian without leading zeros, and zero is
+ * empty. In each decoder, `what` names the field for the error message.
  */
 import { bigintFrom, fromHex, toHex, trimZeros, bigintTo } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { RlpItem } from './rlp.ts'
 
+/**
+ * Checks that an item is a byte string and returns it.
+ *
+ * @throws Fault chain/malformed
+ */
 export function rlpBytes(item: RlpItem | undefined, what: string): Uint8Array {
   if (!(item instanceof Uint8Array)) throw malformed(what, 'must be bytes')
   return item
 }
 
+/**
+ * Checks that an item is a byte string of exactly `length` bytes and returns it.
+ *
+ * @throws Fault chain/malformed
+ */
 export function rlpFixed(item: RlpItem | undefined, length: number, what: string): Uint8Array {
   const bytes = rlpBytes(item, what)
   if (bytes.length !== length) throw malformed(what, `must be ${length} bytes, not ${bytes.length}`)
   return bytes
 }
 
+/**
+ * Checks that an item is a list and returns it.
+ *
+ * @throws Fault chain/malformed
+ */
 export function rlpList(item: RlpItem | undefined, what: string): readonly RlpItem[] {
   if (item === undefined || item instanceof Uint8Array) throw malformed(what, 'must be a list')
   return item
 }
 
-/** At most `bytesMax` bytes, without leading zeros. */
+/**
+ * Decodes an unsigned integer of at most `bytesMax` bytes.
+ *
+ * @throws Fault chain/malformed if it is longer or has leading zeros
+ */
 export function rlpBigint(item: RlpItem | undefined, what: string, bytesMax = 32): bigint {
   const bytes = rlpBytes(item, what)
   if (bytes.length > bytesMax) throw malformed(what, `must be at most ${bytesMax} bytes`)
@@ -31,7 +50,11 @@ export function rlpBigint(item: RlpItem | undefined, what: string, bytesMax = 32
   return bigintFrom(bytes)
 }
 
-/** An integer that is exact as a JavaScript number. */
+/**
+ * Decodes an unsigned integer below 2^53 as a number.
+ *
+ * @throws Fault chain/malformed
+ */
 export function rlpNumber(item: RlpItem | undefined, what: string): number {
   const value = rlpBigint(item, what, 8)
   if (value > BigInt(Number.MAX_SAFE_INTEGER)) throw malformed(what, 'is over 2^53')
@@ -40,12 +63,12 @@ export function rlpNumber(item: RlpItem | undefined, what: string): number {
 
 const ZERO = new Uint8Array(0)
 
-/** Big-endian without leading zeros; zero is an empty array. */
+/** Converts an unsigned integer to an RLP item: big-endian without leading zeros, and empty for zero. */
 export function rlpOf(value: bigint | number): Uint8Array {
   if (value === 0n || value === 0) return ZERO
   const small = Number(value)
   if (!Number.isSafeInteger(small) || small < 0) return trimZeros(bigintTo(BigInt(value), 32))
-  // Most integers are small, and the way through hex text is slow.
+  // Fast path: most integers are small, and converting through hex is slow.
   let length = 0
   for (let end = 1; end <= small; end *= 256) length++
   const bytes = new Uint8Array(length)
@@ -53,12 +76,20 @@ export function rlpOf(value: bigint | number): Uint8Array {
   return bytes
 }
 
-/** A list of byte strings. */
+/**
+ * Decodes a list of byte strings.
+ *
+ * @throws Fault chain/malformed
+ */
 export function rlpStrings(item: RlpItem | undefined, what: string): Uint8Array[] {
   return rlpList(item, what).map((bytes) => rlpBytes(bytes, what))
 }
 
-/** A list of [key, value]. */
+/**
+ * Decodes a list of `[key, value]` pairs of byte strings.
+ *
+ * @throws Fault chain/malformed
+ */
 export function rlpPairs(item: RlpItem | undefined, what: string): { key: Uint8Array; value: Uint8Array }[] {
   return rlpList(item, what).map((pair) => {
     const [key, value] = rlpList(pair, what)
@@ -66,16 +97,22 @@ export function rlpPairs(item: RlpItem | undefined, what: string): { key: Uint8A
   })
 }
 
-/** [number, hash]. */
+/**
+ * Decodes a block reference from `[number, hash]`.
+ *
+ * @throws Fault chain/malformed
+ */
 export function rlpBlockRef(item: RlpItem | undefined, what: string): BlockRef {
   const [number, hash] = rlpList(item, what)
   return { number: rlpNumber(number, what), hash: hashText(rlpFixed(hash, 32, what)) }
 }
 
+/** Converts a block reference to the RLP item `[number, hash]`. */
 export function rlpOfBlockRef({ number, hash }: BlockRef): RlpItem {
   return [rlpOf(number), fromHex(hash)]
 }
 
+/** Converts 32 bytes to a hex `BlockHash`. */
 export function hashText(bytes: Uint8Array): BlockHash {
   return toHex(bytes) as BlockHash
 }

@@ -1,6 +1,9 @@
-/** Finds RLP items by position, without decoding them. The bytes must be known to be canonical. */
+/**
+ * Locates RLP items by offset without decoding them. Nothing is validated, so the input must be canonical
+ * RLP.
+ */
 
-/** The start of the payload of the item at `at`. */
+/** Returns the offset at which the payload of the item at `at` starts. */
 export function payloadFrom(rlp: Uint8Array, at: number): number {
   const prefix = rlp[at] as number
   if (prefix < 0x80) return at
@@ -8,7 +11,7 @@ export function payloadFrom(rlp: Uint8Array, at: number): number {
   return code > 55 ? at + 1 + code - 55 : at + 1
 }
 
-/** The end of the payload of the item at `at`, where the next item begins. */
+/** Returns the offset at which the item at `at` ends and the next one starts. */
 export function payloadTo(rlp: Uint8Array, at: number): number {
   const from = payloadFrom(rlp, at)
   if (from === at) return at + 1

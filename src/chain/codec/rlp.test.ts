@@ -34,7 +34,7 @@ const { item: anyItem } = fc.letrec<{ item: RlpItem }>((tie) => ({
 
 const isRefused = (thrown: unknown): boolean => faultCode(thrown) === 'chain/rlp'
 
-test('the examples of the specification have their specified encodings', () => {
+test('RLP encoding matches the examples in the specification', () => {
   const cases: [RlpItem, string][] = [
     [utf8('dog'), '0x83646f67'],
     [[utf8('cat'), utf8('dog')], '0xc88363617483646f67'],
@@ -52,7 +52,7 @@ test('the examples of the specification have their specified encodings', () => {
   }
 })
 
-test('items are encoded by the equations, and decoding returns them', () => {
+test('encodeRlp matches the Yellow Paper equations and round-trips through decodeRlp', () => {
   fc.assert(
     fc.property(anyItem, (item) => {
       const rlp = encodeRlp(item)
@@ -62,7 +62,7 @@ test('items are encoded by the equations, and decoding returns them', () => {
   )
 })
 
-test('bytes are accepted only if encoding their item gives the same bytes', () => {
+test('decodeRlp accepts only bytes that re-encode identically', () => {
   const bytes = fc.oneof(
     fc.uint8Array({ maxLength: 12 }),
     // Almost canonical: an encoding with one byte changed, added or removed.
@@ -87,7 +87,7 @@ test('bytes are accepted only if encoding their item gives the same bytes', () =
   )
 })
 
-test('every non-canonical form is refused', () => {
+test('decodeRlp rejects every non-canonical form', () => {
   const cases = {
     'no bytes': '0x',
     'bytes after the item': '0x8000',
@@ -106,7 +106,7 @@ test('every non-canonical form is refused', () => {
     assert.throws(() => decodeRlp(fromHex(hex)), isRefused, what)
 })
 
-test('depth, items and bytes have limits', () => {
+test('decodeRlp enforces the limits on depth, item count and size', () => {
   const nested = (depth: number): RlpItem => (depth === 0 ? [] : [nested(depth - 1)])
   decodeRlp(encodeRlp(nested(15)))
   assert.throws(() => decodeRlp(encodeRlp(nested(16))), isRefused)
@@ -117,7 +117,7 @@ test('depth, items and bytes have limits', () => {
   assert.throws(() => decodeRlp(five, { itemsMax: 5, bytesMax: 4 }), isRefused)
 })
 
-test('consecutive items are read one by one, each from the end of the last', () => {
+test('decodeRlpAt reads consecutive items', () => {
   const file = Uint8Array.of(...encodeRlp(utf8('one')), ...encodeRlp([utf8('two')]), 5)
   const read: RlpItem[] = []
   for (let at = 0; at < file.length; ) {

@@ -8,10 +8,10 @@ import { Fault } from '#lib/fault.ts'
 /** Bytes, or a list of items. */
 export type RlpItem = Uint8Array | readonly RlpItem[]
 
-/** Nesting of lists; an Ethereum block has five. */
+/** Maximum nesting depth of lists. An Ethereum block needs five levels. */
 const DEPTH_MAX = 16
 
-/** Limits of one decoding. A list of small items takes a hundred times its encoded size in memory. */
+/** Limits for decoding one item. A list of small items takes a hundred times its encoded size in memory. */
 export interface RlpLimits {
   readonly bytesMax: number
   readonly itemsMax: number
@@ -23,20 +23,25 @@ export interface RlpLimits {
  */
 const BLOCK_LIMITS: RlpLimits = { bytesMax: 67_108_864, itemsMax: 2_000_000 }
 
+/** Encodes an item as RLP into a new array. */
 export function encodeRlp(item: RlpItem): Uint8Array {
   const out = new Uint8Array(encodedLength(item))
   write(item, out, 0)
   return out
 }
 
-/** For RLP that is hashed or copied at once. See {@link shortLived}. */
+/** Encodes an item into a {@link shortLived} array, for RLP that is hashed or copied immediately. */
 export function shortLivedRlp(item: RlpItem): Uint8Array {
   const out = shortLived(encodedLength(item))
   write(item, out, 0)
   return out
 }
 
-/** `type ‖ RLP` (EIP-2718), or the RLP alone for type 0. @param allocate gives that many bytes */
+/**
+ * Encodes a typed envelope (EIP-2718): `type ‖ RLP`, or the RLP alone for type 0.
+ *
+ * @param allocate returns the output array of the requested length
+ */
 export function typedRlp(type: number, item: RlpItem, allocate: (length: number) => Uint8Array): Uint8Array {
   const from = type === 0 ? 0 : 1
   const out = allocate(from + encodedLength(item))
@@ -45,15 +50,20 @@ export function typedRlp(type: number, item: RlpItem, allocate: (length: number)
   return out
 }
 
-/** @throws Fault chain/rlp where the bytes are not exactly one canonical item */
+/**
+ * Decodes one RLP item. Its byte strings are views of the input, not copies.
+ *
+ * @throws Fault chain/rlp unless the bytes are exactly one canonical item within the limits
+ */
 export function decodeRlp(bytes: Uint8Array, limits: RlpLimits = BLOCK_LIMITS): RlpItem {
   const { item, end } = decodeRlpAt(bytes, 0, limits)
-  if (end !== bytes.length) throw malformed('bytes after the item', end)
+  if (end !== bytes.length) throw malformed('trailing bytes after the item', end)
   return item
 }
 
 /**
- * Decodes the item at `at` and returns the position after it. For files that contain one block after another.
+ * Decodes the item at offset `at` and returns it with its end offset. Used for files of concatenated blocks.
+ *
  * @throws Fault chain/rlp
  */
 export function decodeRlpAt(bytes: Uint8Array, at: number, limits: RlpLimits = BLOCK_LIMITS): ItemAt {
@@ -126,17 +136,18 @@ interface Reading {
 function read(reading: Reading, at: number, limit: number, depth: number): RlpItem {
   const { bytes } = reading
   const prefix = bytes[at]
-  if (prefix === undefined || at >= limit) throw malformed('an item is missing', at)
-  if (--reading.itemsLeft < 0) throw malformed('there are more items than allowed', at)
+  if (prefix === undefined || at >= limit) throw malformed('unexpected end of input', at)
+  if (--reading.itemsLeft < 0) throw malformed('too many items', at)
   if (prefix < 0x80) return bytes.subarray(at, (reading.end = at + 1))
   const hasItems = prefix >= 0xc0
   const code = prefix - (hasItems ? 0xc0 : 0x80)
   const from = at + 1 + (code < 56 ? 0 : code - 55)
   const end = from + (code < 56 ? code : readLength(bytes, at, limit, code))
-  if (end > limit) throw malformed('an item is longer than its list or than allowed', at)
+  if (end > limit) throw malformed('item exceeds its list or the size limit', at)
   reading.end = end
   if (!hasItems) {
-    if (end === from + 1 && (bytes[from] as number) < 0x80) throw malformed('a small byte has a prefix', at)
+    if (end === from + 1 && (bytes[from] as number) < 0x80)
+      throw malformed('single byte below 0x80 has a length prefix', at)
     return bytes.subarray(from, end)
   }
   if (depth >= DEPTH_MAX) throw malformed(`lists nest deeper than ${DEPTH_MAX}`, at)
@@ -149,13 +160,13 @@ function read(reading: Reading, at: number, limit: number, depth: number): RlpIt
 /** Reads the length after the prefix of a long item. The prefix contains only the number of length bytes. */
 function readLength(bytes: Uint8Array, at: number, limit: number, code: number): number {
   const n = code - 55
-  if (n > 4 || at + 1 + n > limit) throw malformed('a length is cut off or over 4 bytes', at)
+  if (n > 4 || at + 1 + n > limit) throw malformed('length is truncated or longer than 4 bytes', at)
   let length = 0
   for (let i = 0; i < n; i++) length = length * 256 + (bytes[at + 1 + i] as number)
-  if (length < 56 || bytesOf(length) !== n) throw malformed('a length is not in its shortest form', at)
+  if (length < 56 || bytesOf(length) !== n) throw malformed('length is not minimally encoded', at)
   return length
 }
 
 function malformed(what: string, at: number): Fault<'chain/rlp'> {
-  return new Fault('chain/rlp', `not canonical RLP: ${what} (at byte ${at})`, { at })
+  return new Fault('chain/rlp', `invalid RLP: ${what} (at byte ${at})`, { at })
 }

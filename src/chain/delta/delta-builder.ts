@@ -1,4 +1,7 @@
-/** Builds canonical deltas from changes in any order, and checks deltas that come from outside. */
+/**
+ * Builds canonical deltas from unordered changes, validates untrusted deltas, and reads single entries from a
+ * delta's columns.
+ */
 import { assert } from '#lib/assert.ts'
 import { bigintFrom, bigintTo, compareBytes, copyOf, sortedBy } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -25,25 +28,27 @@ export interface DeltaParts {
   readonly codes: readonly Code[]
 }
 
-/** Gives that many zeros. */
+/** Returns a zero-filled array of the given length. */
 export type Allocate = (length: number) => Uint8Array
 
 const zeros: Allocate = (length) => new Uint8Array(length)
 
 const NO_BYTES = new Uint8Array(0)
-/** Bytes of an account and of a slot in all their columns. */
+/** Bytes per account and per slot, summed over their columns. */
 const ACCOUNT_ROW_BYTES = 20 + 1 + 8 + 32 + 32
 const SLOT_ROW_BYTES = 20 + 32 + 32
 
-/** Hands out the parts of one array. A view costs less than an array with its own buffer. */
+/** Returns a bump allocator over one array. A view costs less than an array with its own buffer. */
 function partsOf({ buffer, byteOffset }: Uint8Array): Allocate {
   let end = byteOffset
   return (length) => (length === 0 ? NO_BYTES : new Uint8Array(buffer, (end += length) - length, length))
 }
 
 /**
- * Sorts by unsigned bytes. Keys must be distinct, but the same code may be listed once for each account.
- * @param allocate for the one array that holds the columns
+ * Builds a canonical delta, sorting the changes by unsigned bytes. Keys must be distinct, but the same code
+ * may be listed once for each account.
+ *
+ * @param allocate allocates the single array that backs the account and slot columns
  */
 export function makeDelta(parts: DeltaParts, allocate = zeros): Delta {
   const byAddress = (a: { address: Address }, b: { address: Address }): number =>
@@ -61,20 +66,21 @@ export function makeDelta(parts: DeltaParts, allocate = zeros): Delta {
     codes: codes.filter((code, i) => i === 0 || compareBytes(code.hash, (codes[i - 1] as Code).hash) !== 0),
   }
   const problem = deltaProblem(delta)
-  assert(problem === undefined, `a delta is built from distinct, complete changes: ${problem}`)
+  assert(problem === undefined, `delta must be built from distinct, complete changes: ${problem}`)
   return delta
 }
 
 /**
- * Checks a delta from outside.
- * @throws Fault chain/delta where the delta is not canonical, or a code does not match its hash
+ * Validates a delta from an untrusted source.
+ *
+ * @throws Fault chain/delta if the delta is not canonical or a code does not match its hash
  */
 export function checkDelta(delta: Delta): void {
   const problem = deltaProblem(delta) ?? codeHashProblem(delta)
-  if (problem !== undefined) throw new Fault('chain/delta', `a delta is not canonical: ${problem}`)
+  if (problem !== undefined) throw new Fault('chain/delta', `delta is not canonical: ${problem}`)
 }
 
-/** Account `i` of a delta. */
+/** Returns a copy of the account change at index `i` of a delta. */
 export function accountAt({ accounts }: Delta, i: number): AccountChange & { readonly address: Address } {
   const address = row(accounts.addresses, i, 20)
   if (accounts.exists[i] !== 1) return { address, after: undefined }
@@ -88,7 +94,7 @@ export function accountAt({ accounts }: Delta, i: number): AccountChange & { rea
   }
 }
 
-/** Account `i` of the columns, as `StateView.account` gives it. */
+/** Writes the account at index `i` to `out`, in the layout of `StateView.account`. */
 export function readAccount(columns: AccountColumns, i: number, out: Uint8Array): Lookup {
   const { exists, nonces, balances, codeHashes } = columns
   if (exists[i] !== 1) return Lookup.absent
@@ -101,7 +107,7 @@ export function readAccount(columns: AccountColumns, i: number, out: Uint8Array)
   return Lookup.found
 }
 
-/** Slot `i` of a delta. */
+/** Returns a copy of the slot change at index `i` of a delta. */
 export function slotAt({ slots }: Delta, i: number): SlotChange {
   return {
     address: row(slots.addresses, i, 20),
@@ -110,7 +116,7 @@ export function slotAt({ slots }: Delta, i: number): SlotChange {
   }
 }
 
-/** Columns for this many accounts, all zero, for the caller to fill. */
+/** Allocates zero-filled columns for `count` accounts, for the caller to fill in. */
 export function zeroAccountColumns(count: number, allocate = zeros): AccountColumns {
   return {
     count,
@@ -165,11 +171,11 @@ function column(rows: readonly Uint8Array[], width: number): Uint8Array {
 }
 
 function put(into: Uint8Array, i: number, bytes: Uint8Array, width: number): void {
-  assert(bytes.length === width, 'a row has the width of its column')
+  assert(bytes.length === width, 'row length must equal the column width')
   into.set(bytes, i * width)
 }
 
-/** A copy of entry `i` of a column. */
+/** Returns a copy of entry `i` of a column. */
 export function row(bytes: Uint8Array, i: number, width: number): Uint8Array {
   return copyOf(bytes, i * width, width)
 }

@@ -1,12 +1,12 @@
 /**
- * Checks that a delta is canonical, as far as this is possible without the states. Canonical deltas with the
+ * Checks that a delta is canonical, as far as that is possible without the state. Canonical deltas with the
  * same changes have the same bytes, and no part of a delta contradicts another.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { compareBytes, equalBytes, toHex } from '#lib/bytes.ts'
 import type { AccountColumns, Code, Delta, ValuesBefore } from './delta.ts'
 
-/** Describes the first problem of the delta; undefined where the delta is canonical. */
+/** Returns a description of the first violation, or undefined if the delta is canonical. */
 export function deltaProblem(delta: Delta): string | undefined {
   const { accounts, slots, cleared, codes } = delta
   return (
@@ -27,7 +27,11 @@ export function deltaProblem(delta: Delta): string | undefined {
   )
 }
 
-/** The same for the values that a delta replaces. */
+/**
+ * Checks that `before` is well formed and has one entry for each account and slot of the delta.
+ *
+ * @returns a description of the first violation, or undefined
+ */
 export function beforeProblem(before: ValuesBefore, { accounts, slots }: Delta): string | undefined {
   const { exists, nonces, balances, codeHashes, slotValues } = before
   const { count } = accounts
@@ -51,7 +55,7 @@ function lengthProblem({ accounts, slots, cleared, codes }: Delta): string | und
     slots.keys.length === 32 * s &&
     slots.values.length === 32 * s
   if (!fits) return 'the length of a column does not match its count'
-  if (cleared.length % 20 !== 0) return 'cleared is not whole addresses'
+  if (cleared.length % 20 !== 0) return 'length of cleared is not a multiple of 20 bytes'
   return codes.every(({ hash }) => hash.length === 32) ? undefined : 'a code hash is not 32 bytes'
 }
 
@@ -67,9 +71,9 @@ function orderProblem(
 function accountProblem({ count, exists, nonces, balances, codeHashes }: AccountColumns): string | undefined {
   for (let i = 0; i < count; i++) {
     if (exists[i] === 1) continue
-    if (exists[i] !== 0) return 'existence is not 0 or 1'
+    if (exists[i] !== 0) return 'exists flag is not 0 or 1'
     const values = [row(nonces, 8, i), row(balances, 32, i), row(codeHashes, 32, i)]
-    if (!values.every(isZero)) return 'an account that does not exist has values'
+    if (!values.every(isZero)) return 'a non-existent account has non-zero fields'
   }
   return undefined
 }
@@ -97,7 +101,10 @@ function codeProblem({ accounts, codes }: Delta): string | undefined {
   return undefined
 }
 
-/** A separate check, because the builder of a delta has already hashed its codes. */
+/**
+ * Checks each code against its hash. This is a separate check, because whoever builds a delta has already
+ * hashed its codes.
+ */
 export function codeHashProblem({ codes }: Delta): string | undefined {
   return codes.every(({ hash, code }) => equalBytes(keccak256(code), hash))
     ? undefined

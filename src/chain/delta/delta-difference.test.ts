@@ -21,7 +21,7 @@ function deltaOf(balances: Record<number, bigint>, slots: Record<number, number>
   }).delta
 }
 
-test('the lowest account that differs is named, also if only one delta has it, and slots come after accounts', () => {
+test('firstDifference reports the lowest differing account, even if only one delta has it, before any slot', () => {
   const one = deltaOf({ 1: 5n, 3: 5n }, { 1: 1, 2: 2 })
   const text = (other: typeof one): string =>
     Object.values(firstDifference(one, other) ?? {})

@@ -1,15 +1,26 @@
-/** Finds the first key in which two deltas of one block differ. An operator asks a trusted client for that key. */
+/**
+ * Finds the first key on which two deltas of the same block disagree, so that an operator can look that key
+ * up on a trusted node.
+ */
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { bigintFrom, toHex } from '#lib/bytes.ts'
 import type { Delta } from './delta.ts'
 
-/** For people, such as `the account 0x…` with `nonce 1, balance 5` and `no change`. */
+/**
+ * A human-readable mismatch, such as the key `the account 0x…` with the values `nonce 1, balance 5` and `no
+ * change`.
+ */
 export interface DeltaDifference {
   readonly key: string
   readonly values: readonly [string, string]
 }
 
-/** Accounts come first, then slots, wiped storages and codes, each by ascending key. Undefined for equal deltas. */
+/**
+ * Finds the first key that differs between two deltas. Accounts are compared first, then slots, cleared
+ * storage and codes, each in ascending key order.
+ *
+ * @returns undefined if the deltas are equal
+ */
 export function firstDifference(one: Delta, other: Delta): DeltaDifference | undefined {
   for (const rowsOf of [accountRows, slotRows, clearedRows, codeRows]) {
     const [a, b] = [new Map(rowsOf(one)), new Map(rowsOf(other))]
@@ -43,7 +54,7 @@ function slotRows({ slots }: Delta): Rows {
 function clearedRows({ cleared }: Delta): Rows {
   return Array.from({ length: cleared.length / 20 }, (_, i) => [
     `the storage of ${toHex(cell(cleared, 20, i))}`,
-    'a wipe',
+    'storage cleared',
   ])
 }
 

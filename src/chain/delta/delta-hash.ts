@@ -1,18 +1,21 @@
-/** deltaHash: keccak-256 over a delta's canonical bytes. Byte layout and vectors: docs/feed.md §3. */
+/**
+ * The delta hash: keccak-256 of a delta's canonical bytes. `docs/feed.md` §3 has the byte layout and test
+ * vectors.
+ */
 import { keccak256 } from '#wasm/keccak.ts'
 import { shortLivedJoin, utf8 } from '#lib/bytes.ts'
 import type { Delta } from './delta.ts'
 
 const DOMAIN = utf8('drover/delta/1')
 
-/** 32 bytes. */
+/** Computes the 32-byte hash that identifies a delta. */
 export function deltaHash(delta: Delta): Uint8Array {
   return keccak256(deltaBytes(delta))
 }
 
 /**
- * The bytes to hash. Different deltas never have the same bytes, because the length of each part follows from
- * the parts before it. The array is short-lived.
+ * Serializes a delta for hashing, into a short-lived array. Different deltas never have the same bytes,
+ * because the length of each section follows from the sections before it.
  */
 export function deltaBytes({ accounts, slots, cleared, codes }: Delta): Uint8Array {
   return shortLivedJoin([
@@ -36,7 +39,7 @@ export function deltaBytes({ accounts, slots, cleared, codes }: Delta): Uint8Arr
 /** Big-endian. */
 function u32s(values: readonly number[]): Uint8Array {
   const out = new Uint8Array(4 * values.length)
-  // Not by a DataView: V8 would first move a short array out of its heap.
+  // Avoids DataView, for which V8 would first move a short array off its heap.
   for (let at = 0; at < out.length; at++) out[at] = (values[at >> 2] as number) >>> (24 - 8 * (at & 3))
   return out
 }

@@ -92,7 +92,7 @@ const someParts: fc.Arbitrary<DeltaParts> = fc
     cleared,
   }))
 
-test('published deltas have their published bytes and hashes', () => {
+test('deltaBytes and deltaHash match the published test vectors', () => {
   assert.ok(vectors.length >= 6)
   for (const vector of vectors) {
     const delta = makeDelta(partsOf(vector))
@@ -102,7 +102,7 @@ test('published deltas have their published bytes and hashes', () => {
   }
 })
 
-test('the example in docs/feed.md shows the real bytes and hash of its delta', () => {
+test('the example in docs/feed.md matches deltaBytes and deltaHash', () => {
   const text = readFileSync(join(import.meta.dirname, '..', '..', '..', 'docs', 'feed.md'), 'utf8')
   const [, example = ''] = text.split('### A worked example')
   const [, layout = '', , hash = ''] = example.split('```')
@@ -124,7 +124,7 @@ test('the example in docs/feed.md shows the real bytes and hash of its delta', (
   assert.equal(`0x${hash.trim()}`, toHex(deltaHash(delta)))
 })
 
-test('changes in any order make the same delta', () => {
+test('makeDelta is independent of the order of changes', () => {
   const shuffled = someParts.chain((parts) =>
     fc.tuple(
       fc.constant(parts),
@@ -145,7 +145,7 @@ test('changes in any order make the same delta', () => {
   )
 })
 
-test('a delta contains each change that it was built from', () => {
+test('makeDelta preserves every change', () => {
   fc.assert(
     fc.property(someParts, (parts) => {
       const delta = makeDelta(parts)
@@ -167,7 +167,7 @@ test('a delta contains each change that it was built from', () => {
   )
 })
 
-test('changing any byte changes the hash', () => {
+test('deltaHash changes if any byte of the delta changes', () => {
   const columns = (delta: Delta): Uint8Array[] => [
     delta.accounts.addresses, delta.accounts.exists, delta.accounts.nonces, delta.accounts.balances, delta.accounts.codeHashes,
     delta.slots.addresses, delta.slots.keys, delta.slots.values, delta.cleared, ...delta.codes.flatMap(({ hash, code: bytes }) => [hash, bytes]),
@@ -189,7 +189,7 @@ test('changing any byte changes the hash', () => {
   }
 })
 
-test('the same columns with other counts have another hash', () => {
+test('deltaHash covers the entry counts', () => {
   const address20 = new Uint8Array(20).fill(7)
   const empty = makeDelta({ accounts: [], slots: [], cleared: [], codes: [] })
   const cleared = makeDelta({ accounts: [], slots: [], cleared: [address20], codes: [] })
@@ -197,7 +197,7 @@ test('the same columns with other counts have another hash', () => {
   assert.notEqual(toHex(deltaHash(cleared)), toHex(deltaHash(slots)))
 })
 
-test('building a delta with the same change twice is a bug', () => {
+test('makeDelta asserts on duplicate changes', () => {
   const parts = partsOf(vectors.at(-1) as Vector)
   for (const twice of ['accounts', 'slots', 'cleared'] as const) {
     assert.throws(
@@ -208,7 +208,7 @@ test('building a delta with the same change twice is a bug', () => {
   }
 })
 
-test('a non-canonical delta from outside is refused', () => {
+test('checkDelta rejects non-canonical deltas', () => {
   const everything = (): Delta => structuredClone(makeDelta(partsOf(vectors.at(-1) as Vector)))
   const rows = (bytes: Uint8Array, width: number): Uint8Array => {
     const [first, second] = [bytes.slice(0, width), bytes.slice(width, 2 * width)]

@@ -1,8 +1,11 @@
 /**
- * One block's change of state, defined by the states before and after alone: an account is listed iff its
- * existence, nonce, balance or code hash differ, a slot iff its value differs. Entries are sorted by address,
- * then slot, as unsigned bytes. So two honest masters make identical deltas, even from different sources. The
- * delta is stored as columns, not objects, because columns are hashed, sent and stored without conversion.
+ * The delta: a block's net state change. It depends only on the states before and after the block. An account
+ * is listed iff its existence, nonce, balance or code hash differs, and a slot iff its value differs. Entries
+ * are sorted by address, then slot, as unsigned bytes, so honest masters produce identical deltas even from
+ * different sources.
+ *
+ * A delta is stored as columns rather than objects, because columns can be hashed, sent and stored without
+ * conversion.
  */
 import type { Address } from '#chain/block/block-ref.ts'
 
@@ -49,8 +52,8 @@ export interface Code {
 }
 
 /**
- * The values that a delta replaces, in the order of its columns. They are not part of its hash. A store that
- * stands on a base without the whole state needs them for its history and to undo the block.
+ * The values that a delta replaces, in the order of its columns. They are not part of its hash. A store with
+ * partial state needs them to keep state history and to undo the block.
  */
 export interface ValuesBefore {
   /** Like the columns of {@link AccountColumns} with these names, before the block. */
@@ -62,7 +65,7 @@ export interface ValuesBefore {
   readonly slotValues: Uint8Array
 }
 
-/** The input of a delta, in any order. */
+/** A changed account, as input to `makeDelta`. */
 export interface AccountChange {
   readonly address: Address
   /** Undefined where the account does not exist after the block. */

@@ -8,7 +8,7 @@ import { makeDelta } from './delta-builder.ts'
 import type { Delta } from './delta.ts'
 import { StagedState } from './staged-state.ts'
 
-/** Few keys and values, so that steps meet and undo each other. */
+/** Few distinct keys and values, so that steps collide and undo each other. */
 const FEW = [0n, 1n, 2n]
 const few = fc.constantFrom(...FEW)
 const word = (value: bigint): Uint8Array => bigintTo(value, 32)
@@ -50,7 +50,7 @@ function readAll(view: StateView): unknown[] {
   })
 }
 
-test('a staged state and its net delta give what its steps give one after another', () => {
+test('StagedState and its net delta match applying the deltas one by one', () => {
   fc.assert(
     fc.property(delta, fc.array(delta, { maxLength: 4 }), (first, steps) => {
       const staged = new StagedState(stateOf([first]))
@@ -63,7 +63,7 @@ test('a staged state and its net delta give what its steps give one after anothe
   )
 })
 
-test('the net delta lists nothing that is as it was', () => {
+test('StagedState.net omits values that end up unchanged', () => {
   fc.assert(
     fc.property(delta, (step) => {
       const withoutClears = { ...step, cleared: new Uint8Array(0) }

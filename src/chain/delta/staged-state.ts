@@ -1,6 +1,5 @@
 /**
- * The state after some steps of a block, before it is stored: the parent's state with the changes of each
- * step. Also computes the net delta of all steps. It reads the steps' deltas in place, so they must not change.
+ * An in-memory state overlay for changes that are not stored yet, such as those of a partly executed block.
  */
 import { copyOf, equalBytes, shortLived } from '#lib/bytes.ts'
 import { addressKey, wordKey } from '#chain/codec/map-key.ts'
@@ -9,7 +8,7 @@ import { type AccountPart, makeDelta, readAccount, row } from './delta-builder.t
 import type { AccountColumns, Code, Delta, SlotChange, SlotColumns } from './delta.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 
-/** The newest change of a key: entry `i` of a step's columns. */
+/** The latest change to a key: entry `i` in the columns of an applied delta. */
 interface Entry<Columns> {
   readonly columns: Columns
   readonly i: number
@@ -22,6 +21,10 @@ interface Storage {
   readonly isCleared: boolean
 }
 
+/**
+ * Layers deltas over a base state, serves reads of the result, and computes the net delta. Applied deltas are
+ * read in place, so the caller must not modify them.
+ */
 export class StagedState implements StateView {
   readonly #base: StateView
   readonly #accounts = new Map<string, Entry<AccountColumns>>()
@@ -87,7 +90,7 @@ export class StagedState implements StateView {
     return this.#base.blockHash(number, out)
   }
 
-  /** All differences from the base state, as one delta. */
+  /** Returns all differences from the base state as one delta. */
   net(): Delta {
     const cleared: Address[] = []
     const slots: SlotChange[] = []

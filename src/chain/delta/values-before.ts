@@ -3,7 +3,11 @@ import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
 import type { Delta, ValuesBefore } from './delta.ts'
 
-/** @param view the state before the delta, which has all keys of the delta */
+/**
+ * Reads the previous value of every account and slot that a delta changes.
+ *
+ * @param view the state before the delta; none of the delta's keys may be missing from it
+ */
 export function valuesBefore(
   { accounts, slots }: Delta,
   view: Pick<StateView, 'account' | 'slot'>,
@@ -18,7 +22,7 @@ export function valuesBefore(
   const record = new Uint8Array(ACCOUNT_BYTES)
   for (let i = 0; i < accounts.count; i++) {
     const found = view.account(accounts.addresses.subarray(20 * i, 20 * i + 20), record)
-    assert(found !== Lookup.missing, 'an account that a block changes was read before')
+    assert(found !== Lookup.missing, 'parent state must contain every account that the block changes')
     if (found === Lookup.absent) continue
     before.exists[i] = 1
     before.nonces.set(record.subarray(0, 8), 8 * i)
@@ -29,7 +33,7 @@ export function valuesBefore(
     const address = slots.addresses.subarray(20 * i, 20 * i + 20)
     const key = slots.keys.subarray(32 * i, 32 * i + 32)
     const found = view.slot(address, key, before.slotValues.subarray(32 * i, 32 * i + 32))
-    assert(found !== Lookup.missing, 'a slot that a block changes was read before')
+    assert(found !== Lookup.missing, 'parent state must contain every slot that the block changes')
   }
   return before
 }

@@ -1,4 +1,7 @@
-/** The limits and price parameters of blobs, by time (EIP-4844, EIP-7840, EIP-7892). */
+/**
+ * Parses the blob schedule of a chain config: the blob target, limit and fee parameters of each fork
+ * (EIP-4844, EIP-7840, EIP-7892).
+ */
 import { Fault } from '#lib/fault.ts'
 import { jsonBigint, jsonNumber, jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
 import type { BlobParameters } from '#chain/fork/rules.ts'
@@ -20,7 +23,8 @@ const DEFAULTS: Record<string, BlobParameters> = {
 }
 
 /**
- * The blob parameters and their start times, oldest first.
+ * Returns the blob parameters of each scheduled fork with its activation time, oldest first.
+ *
  * @throws Fault chain/malformed
  */
 export function parseBlobSchedule(
@@ -45,7 +49,11 @@ export function parseBlobSchedule(
   }).sort((a, b) => a.at - b.at)
 }
 
-/** @throws Fault chain/malformed */
+/**
+ * Parses and validates one entry of `config.blobSchedule`.
+ *
+ * @throws Fault chain/malformed
+ */
 export function blobParameters(value: unknown, fork: string): BlobParameters {
   const where = `config.blobSchedule.${fork}`
   const json = jsonObject(value, where)

@@ -1,7 +1,7 @@
-/** The precompiles and system contracts that `eth_config` names (EIP-7910). */
+/** The names under which `eth_config` reports precompiles and system contracts (EIP-7910). */
 import type { Fork } from '#chain/fork/rules.ts'
 
-/** By the fork that brought them. */
+/** Each precompile with the fork that introduced it. */
 export const PRECOMPILES: readonly (readonly [since: Fork, address: number, name: string])[] = [
   ['frontier', 1, 'ECREC'], ['frontier', 2, 'SHA256'], ['frontier', 3, 'RIPEMD160'], ['frontier', 4, 'ID'],
   ['byzantium', 5, 'MODEXP'], ['byzantium', 6, 'BN254_ADD'], ['byzantium', 7, 'BN254_MUL'], ['byzantium', 8, 'BN254_PAIRING'],

@@ -1,4 +1,4 @@
-/** Ethereum's rule set. Those of other chains begin with it, and replace what differs. */
+/** Ethereum's rule set. Other chains reuse it and override what differs. */
 import { type Difference, differs } from '#chain/block/difference.ts'
 import { nextBaseFee } from '#chain/block/fees.ts'
 import type { RuleSet } from '#chain/fork/rule-set.ts'
@@ -7,7 +7,7 @@ import type { Header } from '#chain/header/header.ts'
 const EXTRA_BYTES_MAX = 32
 const GAS_LIMIT_MIN = 5_000n
 const GAS_LIMIT_DIVISOR = 1_024n
-/** EIP-1559: the gas limit doubles at the first block under it. */
+/** EIP-1559: the gas limit doubles at the fork's first block. */
 const ELASTICITY = 2n
 
 export const ETHEREUM: RuleSet = {
@@ -37,5 +37,5 @@ export function gasLimitDifference(
   const step = before / GAS_LIMIT_DIVISOR
   const apart = gasLimit > before ? gasLimit - before : before - gasLimit
   if (gasLimit >= GAS_LIMIT_MIN && apart < step) return undefined
-  return differs('gasLimit', `at least ${GAS_LIMIT_MIN} and less than ${step} from ${before}`, gasLimit)
+  return differs('gasLimit', `at least ${GAS_LIMIT_MIN} and less than ${step} away from ${before}`, gasLimit)
 }

@@ -1,4 +1,7 @@
-/** Ethereum's forks, from a genesis `config` in geth's format. Other chains have most of them too. */
+/**
+ * Parses Ethereum's fork schedule from a genesis `config` in geth's format. Other chains share most of these
+ * forks.
+ */
 import { Fault } from '#lib/fault.ts'
 import { BLOB_FORKS, parseBlobSchedule } from './blob-schedule.ts'
 import { jsonBigint, jsonFixed, jsonNumber, type JsonObject, withKeysOf } from '#chain/codec/json-fields.ts'
@@ -15,7 +18,7 @@ import { ETHEREUM } from './rule-set.ts'
 
 type ForkKey = readonly [key: string, fork: Fork]
 
-/** By number, oldest first. */
+/** Forks that activate by block number, oldest first. */
 const BLOCK_FORKS: readonly ForkKey[] = [
   ['homesteadBlock', 'homestead'], ['daoForkBlock', 'dao'], ['eip150Block', 'tangerine'], ['eip155Block', 'spuriousDragon'],
   ['eip158Block', 'spuriousDragon'], ['byzantiumBlock', 'byzantium'], ['constantinopleBlock', 'constantinople'],
@@ -23,7 +26,10 @@ const BLOCK_FORKS: readonly ForkKey[] = [
   ['londonBlock', 'london'], ['arrowGlacierBlock', 'arrowGlacier'], ['grayGlacierBlock', 'grayGlacier'],
 ] // biome-ignore format: one table
 
-/** By timestamp. Blob-parameter forks (EIP-7892) change values only. */
+/**
+ * Forks that activate by timestamp. Blob-parameter forks (EIP-7892) are not listed, because they only change
+ * values.
+ */
 const TIME_FORKS: readonly ForkKey[] = [
   ['shanghaiTime', 'shanghai'], ['cancunTime', 'cancun'], ['pragueTime', 'prague'], ['osakaTime', 'osaka'], ['amsterdamTime', 'amsterdam'],
 ] // biome-ignore format: one table
@@ -50,7 +56,11 @@ const MERGED_AT: Record<string, number> = { 1: 15_537_394, 11155111: 1_450_409 }
 
 export const ethereumFamily: ChainFamily = { forkKeys: KNOWN, read }
 
-/** Gives the keys of a config their usual spelling. @throws Fault chain/malformed */
+/**
+ * Normalizes the case of a config's keys, which geth ignores.
+ *
+ * @throws Fault chain/malformed
+ */
 export function spelledConfig(value: unknown): JsonObject {
   return withKeysOf(ALL_KEYS, value, "the genesis' config")
 }
@@ -114,8 +124,9 @@ export function checkEip170(config: JsonObject): void {
 }
 
 /**
- * Refuses a schedule that geth refuses too: a fork before an older one, or without it. This check is separate
- * from parsing, because the prestates of traces contain partial schedules of real chains.
+ * Rejects a schedule that geth also rejects: one in which a fork activates before its predecessor, or without
+ * it. This is separate from parsing, because trace prestates contain partial schedules of real chains.
+ *
  * @throws Fault chain/malformed
  */
 export function checkForkOrder(value: unknown): void {
@@ -132,10 +143,10 @@ export function checkForkOrder(value: unknown): void {
       const at = whenOf(config, key)
       if (at === undefined && OPTIONAL.has(key)) continue
       if (last !== undefined && at !== undefined && (last.at === undefined || last.at > at)) {
-        const when = last.at === undefined ? 'is not scheduled' : `comes at ${last.at}`
+        const when = last.at === undefined ? 'is not scheduled' : `is at ${last.at}`
         throw new Fault(
           'chain/malformed',
-          `config.${key} is at ${at}, but config.${last.key} before it ${when}`,
+          `unsupported fork order: config.${key} is at ${at}, but config.${last.key} before it ${when}`,
         )
       }
       last = { key, at }
@@ -188,7 +199,9 @@ function mergeNumber(config: JsonObject, chainId: bigint): number | undefined {
   )
 }
 
-/** The number or timestamp under a key; undefined where the fork is not scheduled. */
+/**
+ * Returns the activation block number or timestamp under `key`, or undefined if the fork is not scheduled.
+ */
 export function whenOf(config: JsonObject, key: string): number | undefined {
   const at = config[key] ?? undefined
   return at === undefined ? undefined : jsonNumber(at, `config.${key}`)

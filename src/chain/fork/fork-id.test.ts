@@ -12,7 +12,7 @@ const BLOCKS = [
 ] // biome-ignore format: one table
 const TIMES = [1_681_338_455, 1_710_338_135, 1_746_612_311]
 
-test('the fork ids equal those of EIP-2124 and of mainnet’s later forks', () => {
+test('forkId matches the EIP-2124 vectors and later mainnet forks', () => {
   const upTo = (blocks: number, timestamp = 0): string =>
     forkId(MAINNET, { blocks: BLOCKS.slice(0, blocks), times: TIMES.map((at) => ({ at })) }, timestamp)
   const byNumber = [
@@ -26,7 +26,7 @@ test('the fork ids equal those of EIP-2124 and of mainnet’s later forks', () =
   assert.equal(upTo(BLOCKS.length, 1_746_612_311), '0xc376cf8b')
 })
 
-test('forks at the genesis, and a second fork at the same time, do not count', () => {
+test('forkId ignores forks at genesis and duplicate activation times', () => {
   const genesis = { ...MAINNET, timestamp: 100 }
   const plain = forkId(genesis, { blocks: [], times: [{ at: 200 }] }, 300)
   assert.equal(

@@ -2,7 +2,10 @@
 import { type Hex, toHex } from '#lib/bytes.ts'
 import type { Schedule } from './rules.ts'
 
-/** The fork id at `timestamp`. All forks by block number count as passed. */
+/**
+ * Computes the four-byte fork hash at `timestamp` (seconds), as hex. All forks by block number are treated as
+ * active.
+ */
 export function forkId(
   genesis: { readonly hash: Uint8Array; readonly timestamp: number },
   { blocks, times }: Schedule,

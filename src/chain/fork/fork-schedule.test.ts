@@ -28,7 +28,7 @@ const refusal = (config: unknown, run: (value: unknown) => unknown = parseChainC
   return 'accepted'
 }
 
-test('mainnet’s blocks have the rules of their forks', () => {
+test('rulesAt returns the right fork for mainnet blocks', () => {
   const { chainId, rulesAt } = parseChainConfig(MAINNET)
   checkForkOrder(MAINNET)
   assert.equal(chainId, 1n)
@@ -43,7 +43,7 @@ test('mainnet’s blocks have the rules of their forks', () => {
     assert.equal(rulesAt(number, timestamp).fork, fork, `block ${number}`)
 })
 
-test('blob parameters come from the last blob fork before the block, by default from its EIP', () => {
+test('rulesAt takes blob parameters from the latest blob fork, with defaults from its EIP', () => {
   const { rulesAt } = parseChainConfig(MAINNET)
   const at = (timestamp: number) => rulesAt(20_000_000, timestamp).blob
   assert.equal(at(1_710_338_134), undefined)
@@ -53,7 +53,7 @@ test('blob parameters come from the last blob fork before the block, by default 
   assert.deepEqual(at(1_767_747_671), { target: 14, max: 21, baseFeeUpdateFraction: 11_684_671n })
 })
 
-test('the Merge is at the block in the config, and is never guessed', () => {
+test('parseChainConfig takes the Merge block from the config and never guesses it', () => {
   const fork = (config: object, number: number): string =>
     parseChainConfig({ chainId: 10, londonBlock: 0, ...config }).rulesAt(number, 9).fork
   assert.equal(fork({ terminalTotalDifficulty: 0 }, 0), 'merge')
@@ -65,7 +65,7 @@ test('the Merge is at the block in the config, and is never guessed', () => {
     refusal({ chainId: 10, terminalTotalDifficulty: 5, shanghaiTime: 9 }),
     /^chain\/malformed: .*mergeNetsplitBlock/,
   )
-  // Sepolia's config contains the block of its network split, which came after its Merge.
+  // Sepolia's config has its netsplit block, which came after its Merge.
   const sepolia = {
     chainId: 11155111,
     londonBlock: 0,
@@ -76,7 +76,7 @@ test('the Merge is at the block in the config, and is never guessed', () => {
   assert.equal(parseChainConfig(sepolia).rulesAt(1_450_409, 9).fork, 'merge')
 })
 
-test('chains with rules of their own are refused by name', () => {
+test('parseChainConfig rejects unsupported chains and names the config key', () => {
   for (const key of ['arbitrum', 'clique', 'parlia']) {
     assert.match(
       refusal({ ...TEN, [key]: {} }),
@@ -86,7 +86,7 @@ test('chains with rules of their own are refused by name', () => {
   }
 })
 
-test('an unknown fork is refused by name from its first block on, and ignored if it is not scheduled', () => {
+test('an unknown fork is rejected from its first block on and ignored if unscheduled', () => {
   assert.match(refusal({ ...TEN, regolithTime: 0 }), /^chain\/unsupported-rules: .*config\.regolithTime/)
   const { rulesAt, pretendedRules } = parseChainConfig({ ...TEN, moonBlock: 7, sunTime: 900 })
   assert.equal(rulesAt(6, 899).fork, parseChainConfig(TEN).rulesAt(6, 899).fork)
@@ -95,14 +95,14 @@ test('an unknown fork is refused by name from its first block on, and ignored if
   assert.equal(refusal({ ...TEN, verkleTime: null }), 'accepted')
 })
 
-test('Amsterdam is scheduled by time, and changes blob parameters only where the config sets them', () => {
+test('Amsterdam activates by timestamp and changes blob parameters only if configured', () => {
   const { rulesAt } = parseChainConfig({ ...TEN, shanghaiTime: 0, cancunTime: 0, amsterdamTime: 100 })
   assert.equal(rulesAt(5, 99).fork, 'cancun')
   assert.equal(rulesAt(6, 100).fork, 'amsterdam')
   assert.deepEqual(rulesAt(6, 100).blob, rulesAt(5, 99).blob)
 })
 
-test('a simulated block has the forks after the Merge only if the caller says that it is merged', () => {
+test('simulatedRules applies post-Merge forks only to blocks marked as merged', () => {
   const { pretendedRules } = parseChainConfig(MAINNET)
   const forkAt = (number: number, timestamp: number, merged: boolean): string =>
     pretendedRules({ number, timestamp, merged }).fork
@@ -112,7 +112,7 @@ test('a simulated block has the forks after the Merge only if the caller says th
   assert.equal(forkAt(12_000_000, 1_746_612_311, true), 'muirGlacier')
 })
 
-test('impossible blob parameters are refused', () => {
+test('parseChainConfig rejects invalid blob parameters', () => {
   const withBlobs = (blobs: unknown) =>
     refusal({ ...TEN, cancunTime: 0, bpo1Time: 5, blobSchedule: { bpo1: blobs } })
   assert.equal(withBlobs({ target: 10, max: 15, baseFeeUpdateFraction: 1 }), 'accepted')
@@ -121,7 +121,7 @@ test('impossible blob parameters are refused', () => {
   assert.match(withBlobs({ target: 16, max: 15, baseFeeUpdateFraction: 1 }), /^chain\/malformed/)
 })
 
-test('forks out of order are refused, as in geth', () => {
+test('checkForkOrder rejects out-of-order forks, as geth does', () => {
   assert.equal(refusal(MAINNET, checkForkOrder), 'accepted')
   assert.match(
     refusal({ ...MAINNET, berlinBlock: 13_000_000 }, checkForkOrder),

@@ -1,6 +1,7 @@
 /**
- * Reads a chain's rules from its genesis `config` in geth's format. A chain without a rule set is refused by name. A
- * fork that this release does not know is refused from its first block on. A guessed rule would give wrong state.
+ * Parses a genesis `config` in geth's format into the chain's rules. Guessing a rule would produce wrong
+ * state, so a chain without a rule set is rejected, and a fork that this release does not support is rejected
+ * from its first block on.
  */
 import { borFamily } from '#chain/bor/schedule.ts'
 import { type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
@@ -9,17 +10,25 @@ import { opStackFamily } from '#chain/op-stack/schedule.ts'
 import { Fault } from '#lib/fault.ts'
 import { type ChainConfig, type ChainFamily, FORK_KEY, hasReached, type ScheduledFork } from './rules.ts'
 
-/** By the key of a config that has their parameters. A config without such a key is Ethereum's. */
+/**
+ * Chain families by the config key that holds their parameters. A config with none of these keys is
+ * Ethereum's.
+ */
 const FAMILIES: Record<string, ChainFamily> = { optimism: opStackFamily, bor: borFamily }
 
-/** Keys that show that a config is for a chain without a rule set. */
+/** Config keys that identify unsupported chains. */
 const OTHER_RULES: Record<string, string> = {
   arbitrum: 'Arbitrum', parlia: 'BNB Smart Chain', congress: 'proof of authority (congress)',
   clique: 'proof of authority (clique)', aura: 'proof of authority (aura)', istanbul: 'Istanbul BFT', ibft2: 'IBFT 2', qbft: 'QBFT',
   isQuorum: 'Quorum', taiko: 'Taiko', scroll: 'Scroll', enableVerkleAtGenesis: 'Verkle tries', enableUBTAtGenesis: 'binary tries',
 } // biome-ignore format: one table
 
-/** @throws Fault chain/unsupported-rules, chain/malformed */
+/**
+ * Parses a genesis `config` object. If it schedules an unknown fork after genesis, the result's `rulesAt`
+ * throws from that fork on.
+ *
+ * @throws Fault chain/unsupported-rules, chain/malformed
+ */
 export function parseChainConfig(value: unknown): ChainConfig {
   const json = spelledConfig(value)
   refuseOtherRules(json)
@@ -31,12 +40,16 @@ export function parseChainConfig(value: unknown): ChainConfig {
   if (first.at > 0) return knownUntil(unknownForks, family.read(json))
   throw new Fault(
     'chain/unsupported-rules',
-    `the genesis begins with a fork that this release does not know: config.${first.key}. Upgrade drover, or make a test chain without that key (docs/operations.md, "A test chain of geth")`,
+    `genesis activates a fork that this release does not support: config.${first.key}. Upgrade drover, or create a test chain without that key (docs/operations.md, "A test chain of geth")`,
     { key: first.key },
   )
 }
 
-/** All forks of a config, known or not, the lowest number or time first. @throws Fault chain/malformed */
+/**
+ * Lists all forks in a config, known or not, by ascending block number or timestamp.
+ *
+ * @throws Fault chain/malformed
+ */
 export function forksIn(json: JsonObject): ScheduledFork[] {
   return [...Object.entries(json), ...ownEntries(json)]
     .filter(([key, at]) => FORK_KEY.test(key) && at !== null && at !== undefined)
@@ -45,7 +58,9 @@ export function forksIn(json: JsonObject): ScheduledFork[] {
     .sort((a, b) => a.at - b.at)
 }
 
-/** Addresses that a chain's own parameters set from a block on, such as `bor.coinbase`. */
+/**
+ * Lists the chain-specific addresses that change at a block number, such as the entries of `bor.coinbase`.
+ */
 export function scheduledValuesIn(json: JsonObject): ScheduledFork[] {
   return ownEntries(json).flatMap(([path, values]) =>
     Object.entries(typeof values === 'object' ? (values ?? {}) : {}).flatMap(([at, value]) =>
@@ -56,7 +71,7 @@ export function scheduledValuesIn(json: JsonObject): ScheduledFork[] {
   )
 }
 
-/** The members of the family's own part of a config, by their paths. */
+/** Returns the entries of the family's own config section, keyed by their paths. */
 function ownEntries(json: JsonObject): (readonly [path: string, value: unknown])[] {
   const family = familyKey(json)
   if (family === undefined) return []
@@ -75,7 +90,7 @@ function refuseOtherRules(json: JsonObject): void {
     if (json[key] === undefined || json[key] === null || json[key] === false) continue
     throw new Fault(
       'chain/unsupported-rules',
-      `the genesis belongs to a chain whose rules this release does not have: ${name} (config.${key})`,
+      `this release does not support the chain in the genesis: ${name} (config.${key})`,
       { key },
     )
   }
@@ -87,7 +102,7 @@ function knownUntil(unknownForks: readonly ScheduledFork[], known: ChainConfig):
     if (fork === undefined) return
     throw new Fault(
       'chain/unknown-fork',
-      `this release of drover does not know the rules from ${fork.key} ${fork.at} on: it must be upgraded`,
+      `this release does not support the fork at ${fork.key} ${fork.at}: upgrade drover`,
       { ...fork },
     )
   }

@@ -24,7 +24,7 @@ const genesis = (parts: Record<string, unknown> = {}, config: Record<string, unk
     }),
   )
 
-test('account fields are read with or without 0x, in hex or decimal', () => {
+test('parseGenesis accepts account fields in hex or decimal, with or without 0x', () => {
   const { accounts, slots, codes, header } = genesis({
     alloc: {
       [A.slice(2).toUpperCase()]: {
@@ -51,7 +51,7 @@ test('account fields are read with or without 0x, in hex or decimal', () => {
   assert.notEqual(toHex(header.stateRoot), EMPTY_TRIE_ROOT)
 })
 
-test('the header has the fields of the forks that are active at its time, with geth’s defaults', () => {
+test('the genesis header has the fields of its active forks, with geth’s defaults', () => {
   const frontier = genesis({}, {}).header
   assert.equal(frontier.baseFeePerGas, undefined)
   const london = genesis({}, OLD).header
@@ -72,21 +72,21 @@ test('the header has the fields of the forks that are active at its time, with g
   )
 })
 
-test('a missing difficulty has geth’s default: 131,072 with proof of work, else 0', () => {
+test('genesis difficulty defaults to 131,072 with proof of work and to 0 otherwise', () => {
   assert.equal(genesis({ difficulty: null }, OLD).header.difficulty, 0n)
   assert.equal(genesis({ difficulty: null }, { ...OLD, ethash: {} }).header.difficulty, 131_072n)
   const mixHash = `0x${'00'.repeat(31)}01`
   assert.equal(genesis({ difficulty: null, mixHash }, { ...OLD, ethash: {} }).header.difficulty, 0n)
 })
 
-test('the case of keys is ignored, as in geth', () => {
+test('parseGenesis ignores the case of keys, as geth does', () => {
   const mixHash = `0x${'07'.repeat(32)}`
   assert.equal(genesis({ mixhash: mixHash }).header.hash, genesis({ mixHash }).header.hash)
   const of = (key: string) => genesis({ timestamp: 9 }, { ...MERGED, pragueTime: undefined, [key]: 9 })
   assert.equal(of('PragueTime').header.hash, of('pragueTime').header.hash)
 })
 
-test('plain numbers of any size keep their digits', () => {
+test('parseGenesis keeps the precision of large JSON numbers', () => {
   const text = (balance: string) =>
     `{"config":{"chainId":1},"gasLimit":"0x1388","difficulty":"0x1","alloc":{"${A}":{"balance":${balance}}}}`
   assert.equal(
@@ -99,7 +99,7 @@ test('plain numbers of any size keep their digits', () => {
   )
 })
 
-test('an invalid genesis file is refused, and the error names the field', () => {
+test('parseGenesis rejects an invalid file and names the field', () => {
   const wrong: [Record<string, unknown>, RegExp][] = [
     [{ alloc: undefined }, /alloc/],
     [{ alloc: { '0x12': {} } }, /alloc\.0x12/],

@@ -1,6 +1,6 @@
 /**
- * Reads a genesis file in geth's format: the chain's rules, the first state, and the same header that geth
- * builds.
+ * Parses a genesis file in geth's format into the chain config, the initial state and the same header that
+ * geth builds.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, equalBytes, fromHex, toHex, trimZeros } from '#lib/bytes.ts'
@@ -39,17 +39,30 @@ const KEYS = [
 ] // biome-ignore format: one table
 const ACCOUNT_KEYS = ['balance', 'nonce', 'code', 'storage']
 
-/** @param text the file's text @throws Fault chain/genesis, chain/unsupported-rules */
+/**
+ * Parses the text of a genesis file. Its `config` may be the name of a preset.
+ *
+ * @throws Fault chain/genesis, chain/unsupported-rules
+ */
 export function parseGenesis(text: string): Genesis {
   try {
     return genesisFromJson(JSON.parse(text, exactIntegers))
   } catch (cause) {
     if (!(cause instanceof SyntaxError) && faultCode(cause) !== 'chain/malformed') throw cause
-    throw new Fault('chain/genesis', `not a genesis in geth's format: ${messageOf(cause)}`, {}, { cause })
+    throw new Fault(
+      'chain/genesis',
+      `invalid genesis (expected geth's format): ${messageOf(cause)}`,
+      {},
+      { cause },
+    )
   }
 }
 
-/** @param text `config` of a genesis in geth's format @throws Fault chain/genesis, chain/unsupported-rules */
+/**
+ * Parses the JSON text of a genesis `config` in geth's format.
+ *
+ * @throws Fault chain/genesis, chain/unsupported-rules
+ */
 export function parseConfigText(text: string): ChainConfig {
   try {
     return parseChainConfig(JSON.parse(text, exactIntegers))
@@ -57,7 +70,7 @@ export function parseConfigText(text: string): ChainConfig {
     if (!(cause instanceof SyntaxError) && faultCode(cause) !== 'chain/malformed') throw cause
     throw new Fault(
       'chain/genesis',
-      `not a chain's config in geth's format: ${messageOf(cause)}`,
+      `invalid chain config (expected geth's format): ${messageOf(cause)}`,
       {},
       { cause },
     )
@@ -76,7 +89,7 @@ function genesisFromJson(value: unknown): Genesis {
   checkForkOrder(json['config'])
   const config = parseChainConfig(json['config'])
   if (jsonBigint(json['number'] ?? 0, 'number') !== 0n)
-    throw new Fault('chain/malformed', 'the number of a genesis is 0')
+    throw new Fault('chain/malformed', 'genesis block number must be 0')
   const { accounts, slots, codes } = parseAlloc(jsonObject(json['alloc'], 'alloc'))
   const timestamp = jsonNumber(json['timestamp'] ?? 0, 'timestamp')
   const rules = config.rulesAt(0, timestamp)
@@ -114,7 +127,7 @@ function defaultDifficulty(json: JsonObject): bigint {
   return hasWork && !hasMixHash ? DEFAULT_DIFFICULTY : 0n
 }
 
-/** As in geth's Genesis.ToBlock. */
+/** Returns the header fields added from London on, as in geth's Genesis.ToBlock. */
 function laterFields(json: JsonObject, rules: Rules): Partial<HeaderFields> {
   if (!isActive(rules, 'london')) return {}
   return {
@@ -134,7 +147,7 @@ function laterFields(json: JsonObject, rules: Rules): Partial<HeaderFields> {
   }
 }
 
-/** The same under the chain's rule set. */
+/** Adjusts those fields to the chain's rule set. */
 function ownFields(
   fields: Partial<HeaderFields>,
   { set: { absentFields, withdrawalsAccount } }: Rules,

@@ -1,4 +1,4 @@
-/** A genesis in geth's format: chain rules, first header, first state. */
+/** A parsed genesis: the chain config, the header of block 0 and the initial state. */
 import type { AccountChange, Code, SlotChange } from '#chain/delta/delta.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { ChainConfig } from './rules.ts'

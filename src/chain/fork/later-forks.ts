@@ -1,7 +1,7 @@
 /**
- * Forks that are scheduled after a cluster has begun. A feed or a genesis file keeps the config that it was
- * created with. Masters learn later forks from their clients and report them in their beats. Each process
- * adds these forks to that config.
+ * Handles forks that are scheduled after a cluster was created. A feed or genesis file keeps its original
+ * config. Masters learn of later forks from their execution clients and announce them in heartbeats, and each
+ * process merges them into that config.
  */
 import { type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
 import { blobParameters } from '#chain/ethereum/blob-schedule.ts'
@@ -11,14 +11,15 @@ import { forksIn, parseChainConfig, scheduledValuesIn } from './fork-schedule.ts
 import { type ChainConfig, hasReached, type ScheduledFork } from './rules.ts'
 
 /**
- * Keys for forks from `eth_config`, which has no names. A named fork at the same time replaces a nameless
- * one.
+ * Placeholder keys for forks learned from `eth_config`, which does not name them. A named fork with the same
+ * activation time takes precedence.
  */
 export const NAMELESS = { blobs: 'bpoTime', unknown: 'unnamedTime' } as const
 
 /**
- * The forks that a config schedules after a block. Ethereum's block-number forks count as passed on every
- * chain.
+ * Lists the forks that a config schedules after `block`. Ethereum's block-number forks are treated as past on
+ * every chain.
+ *
  * @throws Fault chain/malformed
  */
 export function forksAfter(
@@ -36,8 +37,8 @@ export function forksAfter(
 }
 
 /**
- * If two forks have the same name, the later one in the list wins. If the resulting config is malformed, the
- * new forks count as unknown.
+ * Returns the config with `forks` added. If two forks have the same name, the later one in the list wins. If
+ * the result would be malformed, the new forks are added as unknown forks.
  */
 export function withForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainConfig {
   if (forks.length === 0) return config
@@ -55,7 +56,7 @@ export function withForks(config: ChainConfig, forks: readonly ScheduledFork[]):
   }
 }
 
-/** The config without the forks after a block. Those may still be moved or cancelled. */
+/** Returns the config without the forks after `block`, which may still be rescheduled or cancelled. */
 export function configUpTo(
   json: JsonObject,
   block: { readonly number: number; readonly timestamp: number },
@@ -63,12 +64,15 @@ export function configUpTo(
   return forksAfter(json, block).reduce((rest, fork) => withValue(rest, pathOf(fork), undefined), json)
 }
 
-/** Only mainnet's total difficulty is rounded. This is harmless, because it is only compared with zero. */
+/**
+ * Serializes a config or a list of forks as JSON. Only mainnet's terminal total difficulty loses precision,
+ * which is harmless because it is only compared with zero.
+ */
 export function configText(value: JsonObject | readonly ScheduledFork[]): string {
   return JSON.stringify(value, (_, field: unknown) => (typeof field === 'bigint' ? Number(field) : field))
 }
 
-/** `osakaTime 1764798551`, for logs. */
+/** Formats a fork for logs, such as `osakaTime 1764798551`. */
 export function describeFork({ key, at }: ScheduledFork): string {
   return `${key} ${at}`
 }

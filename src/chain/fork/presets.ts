@@ -1,6 +1,6 @@
 /**
- * The `config` of public chains by name. A genesis file may contain the name of its chain instead of a list
- * of forks.
+ * Built-in configs of the public Ethereum networks. A genesis file may give one of their names as its
+ * `config` instead of listing the forks.
  */
 import { Fault } from '#lib/fault.ts'
 import type { JsonObject } from '#chain/codec/json-fields.ts'
@@ -42,7 +42,7 @@ const PRESETS: Readonly<Record<string, JsonObject>> = {
   },
 } // biome-ignore format: one table
 
-/** Of their block 0. */
+/** Preset names by genesis block hash. */
 const GENESIS_HASHES: Readonly<Record<string, string>> = {
   '0xd4e56740f876aef8c010b86a40d5f56745a118d0906a34e69aec8c0db1cb8fa3': 'mainnet',
   '0x25a5cc106eea7138acab33231d7160d69cb777ee0c2c553fcddf5138993e6dd9': 'sepolia',
@@ -52,19 +52,23 @@ const GENESIS_HASHES: Readonly<Record<string, string>> = {
 
 export const PRESET_NAMES: readonly string[] = Object.keys(PRESETS)
 
-/** The `config` of the public chain with this genesis; undefined for any other. */
+/** Returns the config of the public network with this genesis hash, or undefined for any other chain. */
 export function presetOf(genesisHash: string): JsonObject | undefined {
   const name = GENESIS_HASHES[genesisHash]
   return name === undefined ? undefined : PRESETS[name]
 }
 
-/** The `config` of a chain by its name. @throws Fault chain/unsupported-rules */
+/**
+ * Returns the config of a public network by name.
+ *
+ * @throws Fault chain/unsupported-rules
+ */
 export function presetConfig(name: string): JsonObject {
   const config = Object.hasOwn(PRESETS, name) ? PRESETS[name] : undefined
   if (config !== undefined) return config
   throw new Fault(
     'chain/unsupported-rules',
-    `unknown chain ${JSON.stringify(name)}: the known names are ${PRESET_NAMES.join(', ')}; for any other chain, write the whole config in the genesis file`,
+    `unknown chain ${JSON.stringify(name)}: use one of ${PRESET_NAMES.join(', ')}, or put the full config in the genesis file`,
     { name },
   )
 }

@@ -24,7 +24,7 @@ function reported(current: object, ...later: readonly object[]) {
   return withForks(config, reportedForks([current, ...later], config, 0))
 }
 
-test('a reported fork is unknown if it has a new name, or if nothing shows what it changes', () => {
+test('a reported fork is unknown if it adds an unrecognized name or shows no change', () => {
   const now = osakaAt(500)
   const named = { ...osakaAt(900, MORE), precompiles: { ...now.precompiles, FALCON: '0x12' } }
   assert.deepEqual(reported(now).unknownForks, [])
@@ -34,7 +34,7 @@ test('a reported fork is unknown if it has a new name, or if nothing shows what 
     ])
 })
 
-test('the rules that a client reports are those of its chain, now and after its next forks', () => {
+test('rules derived from eth_config match the chain before and after its next forks', () => {
   const next = osakaAt(1_000)
   const { chainId, rulesAt } = reported(PRAGUE, next, osakaAt(2_000, MORE))
   assert.equal(chainId, 1_337n)
@@ -55,14 +55,14 @@ test('the rules that a client reports are those of its chain, now and after its 
   assert.deepEqual([alone.fork, alone.blob?.max], ['osaka', 9])
 })
 
-test('blob parameters that were changed without a fork are those of the current one', () => {
+test('reportedConfig assigns changed blob parameters to the current fork', () => {
   const { rulesAt } = parseChainConfig(
     reportedConfig({ current: osakaAt(500, MORE), next: null, last: null }),
   )
   assert.deepEqual([rulesAt(1, 0).fork, rulesAt(1, 900).blob?.max], ['osaka', 15])
 })
 
-test('a report of older rules is refused', () => {
+test('reportedConfig rejects rules from before Cancun', () => {
   const current = { ...PRAGUE, precompiles: {}, systemContracts: {} }
   assert.throws(() => reportedConfig({ current, next: null, last: null }), {
     code: 'chain/unsupported-rules',

@@ -1,6 +1,6 @@
 /**
- * The rules of a chain as a client reports them by `eth_config` (EIP-7910), in geth's format of a genesis `config`.
- * A report names no forks, but the precompiles and system contracts of each show which one it is.
+ * Converts an execution client's `eth_config` response (EIP-7910) into a genesis `config` in geth's format.
+ * The response does not name forks, so each is identified by its precompiles and system contracts.
  */
 import { jsonNumber, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
 import { Fault } from '#lib/fault.ts'
@@ -10,7 +10,7 @@ import { forksIn } from './fork-schedule.ts'
 import { NAMELESS, withForks } from './later-forks.ts'
 import { type ChainConfig, isActive, type Rules, type ScheduledFork } from './rules.ts'
 
-/** What each fork adds, newest first. */
+/** The precompile or system contract that identifies each fork, newest first. */
 const SIGNS = [
   ['amsterdam', 'BUILDER_DEPOSIT_CONTRACT_ADDRESS'],
   ['osaka', 'P256VERIFY'],
@@ -24,14 +24,16 @@ const FROM_GENESIS: JsonObject = {
   istanbulBlock: 0, berlinBlock: 0, londonBlock: 0, terminalTotalDifficulty: 0, shanghaiTime: 0,
 } // biome-ignore format: one table
 
-/** A chain that has had the rules of one fork since its genesis. */
+/** Builds the config of a chain on which `fork` and all earlier forks are active from genesis. */
 export function configOf(fork: ReportedFork, chainId: unknown): Record<string, unknown> {
   const older = SIGNS.slice(SIGNS.findIndex(([name]) => name === fork))
   return { ...FROM_GENESIS, chainId, ...Object.fromEntries(older.map(([name]) => [`${name}Time`, 0])) }
 }
 
 /**
- * The current rules. They count from the genesis on, because a report does not say what came before them.
+ * Builds a config from the `current` entry of an `eth_config` response. Its rules apply from genesis, because
+ * the response has no earlier ones.
+ *
  * @throws Fault chain/malformed, chain/unsupported-rules
  */
 export function reportedConfig(report: unknown): JsonObject {
@@ -46,9 +48,11 @@ export function reportedConfig(report: unknown): JsonObject {
 }
 
 /**
- * The forks of a report that a config lacks, up to the first that this release does not know.
- * @param entries `current`, `next` and `last` of a report, or some of them
- * @param since seconds; the config is right until then
+ * Lists the forks in an `eth_config` response that `config` lacks, up to the first one that this release does
+ * not support.
+ *
+ * @param entries any of the response's `current`, `next` and `last`
+ * @param since the timestamp, in seconds, up to which `config` is known to be correct
  * @throws Fault chain/malformed, chain/unsupported-rules
  */
 export function reportedForks(
@@ -78,7 +82,10 @@ const KNOWN_NAMES = [
   ...SYSTEM_CONTRACTS.map(([, name]) => name),
 ]
 
-/** A fork is unknown where it brings a new name, and also where it changes nothing that a report shows. */
+/**
+ * Identifies the fork of an entry. It is unknown if it adds an unrecognized name, or if the entry shows no
+ * change.
+ */
 function changeOf(entry: JsonObject, at: number, before: Rules): ScheduledFork {
   if (Object.keys(namesIn(entry)).some((name) => !KNOWN_NAMES.includes(name)))
     return { key: NAMELESS.unknown, at }
@@ -104,6 +111,6 @@ function forkOf(entry: JsonObject): ReportedFork {
   if (found !== undefined) return found[0]
   throw new Fault(
     'chain/unsupported-rules',
-    'the client reports rules from before the Cancun fork (eth_config)',
+    'execution client reports pre-Cancun rules in eth_config, which are not supported',
   )
 }

@@ -1,8 +1,9 @@
 /**
- * All chain-specific behaviour at one fork. Execution, sources, the store and answers use a block's rule set,
- * and never check which chain they are on. `Rules.fork` names the Ethereum fork whose EVM the block has.
- * Chain-specific transaction types are in `transaction/system-type.ts`. docs/chains.md explains how to add a
- * chain.
+ * The `RuleSet` interface: all chain-specific behaviour at one fork. Execution, block sources, the store and
+ * RPC handlers consult a block's rule set and never check which chain they are on.
+ *
+ * `Rules.fork` names the Ethereum fork whose EVM the block uses. Chain-specific transaction types are in
+ * `transaction/system-type.ts`. `docs/chains.md` explains how to add a chain.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import type { Difference } from '#chain/block/difference.ts'
@@ -13,41 +14,58 @@ import type { Transaction } from '#chain/transaction/transaction.ts'
 import type { CoreRules, Payment, SystemCall } from '#wasm/evm-values.ts'
 
 export interface RuleSet {
-  /** Fields that headers lack, though Ethereum's have them at the same fork. */
+  /** Header fields that Ethereum has at the same fork but this chain omits. */
   readonly absentFields: readonly (keyof Header)[]
   /** Checks extra data and gas limit. */
   headerDifference(header: Header, parent: Header): Difference | undefined
-  /** Wei per gas of the block after `parent`. Undefined where the producer of the block has a choice. */
+  /**
+   * Computes the base fee of the child of `parent` in wei per gas, or undefined if the block producer chooses
+   * it.
+   */
   nextBaseFee(parent: Header): bigint | undefined
   /** `withdrawalsRoot` is the storage root of this account, not the root of a list. */
   readonly withdrawalsAccount?: Address
 
   /** `work` has rewards and ommers until the Merge. `authority` has neither, and keeps its difficulty. */
   readonly sealing: 'work' | 'authority'
-  /** Gets the tips, and is COINBASE. */
+  /** Returns the address that receives tips and that COINBASE reads. */
   feeRecipient(header: Header): Address
-  /** Opcode 0x44 where the EVM is from after the Merge. */
+  /** Returns the value of opcode 0x44 (PREVRANDAO) in a post-Merge EVM. */
   randomness(header: Header): Hash32
-  /** The differences inside a transaction. */
+  /** How the chain's EVM differs from Ethereum's within a transaction. */
   readonly core?: CoreRules
-  /** The types that a block may contain, as far as the fork has them. */
+  /** The transaction types that a block may contain, provided that its fork supports them. */
   readonly transactionTypes: readonly number[]
-  /** Called once for a block. The result is called before each of its transactions, in order. */
+  /**
+   * Called once per block. The returned function is called before each transaction, in order, for its
+   * options.
+   */
   terms?(header: Header, state: BlockState): (transaction: Transaction) => Terms
-  /** What a block does first. */
+  /** Returns the steps that run before a block's transactions. */
   before?(header: Header): readonly Step[]
-  /** What a block does after its transactions, or why it cannot be executed. */
+  /**
+   * Returns the steps that run after a block's transactions, or the reason why the block cannot be executed.
+   */
   after?(block: Block): readonly Step[] | { readonly reason: string }
-  /** The client shows transactions that no block contains, so older blocks cannot be copied from it. */
+  /**
+   * The execution client returns transactions that no block contains, so older blocks cannot be backfilled
+   * from it.
+   */
   readonly hasUnprovenTransactions?: boolean
-  /** From Prague on (EIP-7685): `empty` has a hash of no requests, `absent` has no hash. */
+  /**
+   * Execution requests from Prague on (EIP-7685). `empty`: the header hashes an empty list. `absent`: it has
+   * no hash.
+   */
   readonly requests: 'collected' | 'empty' | 'absent'
 
-  /** Further fields of a block's receipts in JSON-RPC. Both arguments are canonical bytes of transactions. */
+  /**
+   * Returns the extra JSON-RPC fields of receipts. Both arguments are encoded transactions; `first` is the
+   * block's first.
+   */
   receiptFields?(first: Uint8Array): (transaction: Uint8Array) => RpcFields | undefined
-  /** How the chain's client suggests a tip, and the least that it suggests, in wei per gas. */
+  /** How the chain's client suggests a tip, and its minimum in wei per gas. */
   readonly tips: { readonly by: 'percentile' | 'capacity'; readonly min: bigint }
-  /** Methods that only the chain's execution client answers exactly. */
+  /** Methods to forward, because only the chain's execution client can serve them exactly. */
   readonly forwarded: readonly ('eth_config' | 'eth_simulateV1')[]
 }
 
@@ -57,21 +75,23 @@ export interface BlockState {
   slot(address: Address, slot: bigint): bigint
 }
 
-/** How one transaction runs. */
+/** Chain-specific options for executing one transaction. */
 export interface Terms {
   readonly payment?: Payment
-  /** The sender's, for a transaction that has none. */
+  /** The sender's nonce, for a transaction type that carries none. */
   readonly nonce?: bigint
-  /** Counts in place of the gas that the run used. */
+  /** Replaces the gas that execution actually used. */
   readonly gasUsed?: bigint
   /** See `Receipt.extra`. */
   readonly receiptExtra?: readonly bigint[]
-  /** The transaction stands for these calls. It succeeds, uses no gas, and has the logs of all. */
+  /**
+   * System calls that run instead of the transaction, which succeeds, uses no gas and collects their logs.
+   */
   readonly calls?: readonly SystemCall[]
 }
 
-/** A change of state outside any transaction. */
+/** A state change that the protocol makes outside any transaction. */
 export type Step =
   | { readonly kind: 'calls'; readonly calls: readonly SystemCall[] }
-  /** `balance` is given only to an account that has none. */
+  /** Replaces an account's code. `balance` is credited only if the account's balance is zero. */
   | { readonly kind: 'code'; readonly address: Address; readonly code: Uint8Array; readonly balance: bigint }

@@ -1,4 +1,4 @@
-/** The rules of a chain at a block: which forks are active, from a genesis `config` in geth's format. */
+/** Types for a chain's config and fork schedule, and for the rules that apply to one block. */
 import type { JsonObject } from '#chain/codec/json-fields.ts'
 import type { RuleSet } from './rule-set.ts'
 
@@ -20,10 +20,10 @@ export interface BlobParameters {
 /** The rules of one block. */
 export interface Rules {
   readonly chainId: bigint
-  /** On another chain, the Ethereum fork whose EVM it has. */
+  /** On chains other than Ethereum, the Ethereum fork with the same EVM. */
   readonly fork: Fork
   readonly set: RuleSet
-  /** From Cancun on. `max` is 0 on a chain that has the fields of blobs, but no blobs. */
+  /** From Cancun on. `max` is 0 on a chain that has the blob header fields but no blobs. */
   readonly blob?: BlobParameters
   /** True only for the block in which the DAO fork moves balances (EIP-779). */
   readonly isDaoFork?: boolean
@@ -60,15 +60,15 @@ export interface ScheduledFork {
   readonly blob?: BlobParameters
 }
 
-/** A fork in the beat of a master. */
+/** A fork as a master announces it in its heartbeat. */
 export interface ToldFork extends ScheduledFork {
-  /** The master's client has reached it, and the master does not know its rules. */
+  /** The master's execution client has reached this fork, and the master does not support it. */
   readonly isRefused?: true
 }
 
-/** Chains whose configs are read alike. */
+/** A group of chains that share a config format, such as Ethereum or the OP stack. */
 export interface ChainFamily {
-  /** All forks that this release knows, as in {@link ScheduledFork}. */
+  /** The config keys of all forks that this release supports, as in {@link ScheduledFork}. */
   readonly forkKeys: readonly string[]
   /** @throws Fault chain/malformed */
   read(config: JsonObject): ChainConfig
@@ -77,15 +77,19 @@ export interface ChainFamily {
 export interface ChainConfig {
   /** The `config` that was read. */
   readonly json: JsonObject
-  /** Forks that are scheduled, and that this release does not know. */
+  /** Scheduled forks that this release does not support. */
   readonly unknownForks: readonly ScheduledFork[]
   readonly chainId: bigint
   readonly schedule: Schedule
-  /** The rules of the block of this number and timestamp (seconds). @throws Fault chain/unknown-fork */
+  /**
+   * Returns the rules of the block with this number and timestamp (seconds).
+   *
+   * @throws Fault chain/unknown-fork
+   */
   rulesAt(number: number, timestamp: number): Rules
   /**
-   * The rules of a simulated block. The caller says whether the block comes after the Merge; later forks need
-   * that.
+   * Returns the rules of a simulated block. The caller specifies whether the block is post-Merge, which later
+   * forks require.
    */
   pretendedRules(block: {
     readonly number: number
@@ -94,12 +98,12 @@ export interface ChainConfig {
   }): Rules
 }
 
-/** True where `rules` are those of `fork` or later. */
+/** Returns whether `fork` is active under `rules`. */
 export function isActive(rules: Rules, fork: Fork): boolean {
   return PLACES[rules.fork] >= PLACES[fork]
 }
 
-/** True where the block is the fork's first or a later one. */
+/** Returns whether a block is at or after a fork's activation block or timestamp. */
 export function hasReached(
   block: { readonly number: number; readonly timestamp: number },
   { key, at }: ScheduledFork,

@@ -24,7 +24,11 @@ const KNOWN = new Set([
   'withdrawals', 'author',
 ]) // biome-ignore format: one table
 
-/** @throws Fault chain/malformed, chain/header-mismatch */
+/**
+ * Decodes the header of a JSON-RPC block and verifies it against the block's `hash` field.
+ *
+ * @throws Fault chain/malformed, chain/header-mismatch
+ */
 export function headerFromJson(value: unknown): Header {
   const json = jsonObject(value, 'a block')
   const header = headerFromFields({ ...requiredFields(json), ...laterFields(json) })
@@ -68,10 +72,10 @@ function mismatch(json: JsonObject, header: Header, claimed: string): Fault<'cha
   const hint =
     strange.length === 0
       ? ''
-      : `; it has fields that are not part of Ethereum (${strange.join(', ')}), so the chain may have other rules`
+      : `; it has non-Ethereum fields (${strange.join(', ')}), so the chain may use different rules`
   return new Fault(
     'chain/header-mismatch',
-    `block ${header.number} hashes to ${header.hash}, not to ${claimed} as its client says${hint}`,
+    `block ${header.number} hashes to ${header.hash}, but the execution client reports ${claimed}${hint}`,
     { number: header.number, claimed, computed: header.hash, strange },
   )
 }

@@ -20,14 +20,18 @@ const FIELDS_MAX = 23
  */
 const EXTRA_BYTES_MAX = 102_400
 
-/** @throws Fault chain/rlp, chain/malformed */
+/**
+ * Decodes a header from RLP and computes its hash.
+ *
+ * @throws Fault chain/rlp, chain/malformed
+ */
 export function headerFromRlp(rlp: Uint8Array): Header {
   const list = decodeRlp(rlp)
-  if (list instanceof Uint8Array) throw new Fault('chain/malformed', 'a header is a list')
+  if (list instanceof Uint8Array) throw new Fault('chain/malformed', 'header must be an RLP list')
   if (list.length < FIXED_FIELDS || list.length > FIELDS_MAX) {
     throw new Fault(
       'chain/malformed',
-      `a header has ${FIXED_FIELDS} to ${FIELDS_MAX} fields, not ${list.length}`,
+      `header must have ${FIXED_FIELDS} to ${FIELDS_MAX} fields, got ${list.length}`,
     )
   }
   const header: Record<string, unknown> & Header = fixedFields(list, rlp)
@@ -39,14 +43,18 @@ export function headerFromRlp(rlp: Uint8Array): Header {
 }
 
 /**
- * Encodes the fields and reads the header back from the bytes.
- * @throws Fault chain/malformed where the fields do not form a header
+ * Builds a validated header by encoding the fields and decoding the result.
+ *
+ * @throws Fault chain/malformed if the fields do not form a header
  */
 export function headerFromFields(fields: HeaderFields): Header {
   return headerFromRlp(encodeRlp(itemsOf(fields)))
 }
 
-/** The same without any check, for fields that come from a header and from hashes. See {@link shortLivedRlp}. */
+/**
+ * Adds the RLP and hash to trusted header fields without validating them. The RLP is short-lived; see {@link
+ * shortLivedRlp}.
+ */
 export function withHash(fields: HeaderFields): Header {
   const rlp = shortLivedRlp(itemsOf(fields))
   return { ...fields, hash: hashText(keccak256(rlp)), rlp }
@@ -76,7 +84,7 @@ function itemsOf(fields: HeaderFields): RlpItem {
 /** The number of fields before the timestamp. The timestamp lies in the first 600 bytes. */
 const TIMESTAMP_FIELD = 11
 
-/** Reads only the timestamp. The bytes must be known to be canonical. */
+/** Reads the timestamp (seconds) from a header's RLP without decoding the rest. The RLP must be canonical. */
 export function timestampIn(rlp: Uint8Array): number {
   let at = payloadFrom(rlp, 0)
   for (let field = 0; field < TIMESTAMP_FIELD; field++) at = payloadTo(rlp, at)
@@ -111,7 +119,7 @@ function fixedFields(list: readonly RlpItem[], rlp: Uint8Array) {
   }
 }
 
-/** The optional fields in their order on the chain, each with its decoder and encoder. */
+/** The optional fields in RLP order, each with its decoder. */
 const LATER = [
   ['baseFeePerGas', (item: RlpItem | undefined) => rlpBigint(item, 'baseFeePerGas')],
   ['withdrawalsRoot', (item: RlpItem | undefined) => rlpFixed(item, 32, 'withdrawalsRoot')],
@@ -128,7 +136,7 @@ function laterValues(fields: HeaderFields): RlpItem[] {
   const count = values.findIndex((value) => value === undefined)
   const present = count < 0 ? values : values.slice(0, count)
   if (values.slice(present.length).some((value) => value !== undefined)) {
-    throw new Fault('chain/malformed', 'a header has an optional field without the one before it')
+    throw new Fault('chain/malformed', 'header has an optional field but lacks an earlier one')
   }
   return present.map((value) => (typeof value === 'bigint' ? rlpOf(value) : (value as Uint8Array)))
 }

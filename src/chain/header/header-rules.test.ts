@@ -40,7 +40,7 @@ function childOf(parent: Header, change: Partial<HeaderFields> = {}): Header {
   })
 }
 
-test('a valid child of its parent has no difference; a broken rule is named with the expected value', () => {
+test('headerDifference accepts a valid child and reports a violated rule with the required value', () => {
   const { parent: first, rules } = genesis(FORKS)
   const parent = headerFromFields({ ...first, gasUsed: first.gasLimit / 2n })
   assert.equal(headerDifference(childOf(parent), parent, rules), undefined)
@@ -66,7 +66,7 @@ test('a valid child of its parent has no difference; a broken rule is named with
   assert.deepEqual([expected, computed], ['7', '1'])
 })
 
-test('fields exist from their fork on, and not before', () => {
+test('headerDifference requires optional fields from their fork on and rejects them before it', () => {
   const { parent } = genesis(FORKS)
   const { shanghaiTime: _1, cancunTime: _2, pragueTime: _3, ...merged } = FORKS
   const shanghai = genesis({ ...merged, shanghaiTime: 0 })
@@ -76,11 +76,11 @@ test('fields exist from their fork on, and not before', () => {
   )
   assert.match(
     headerDifference(childOf(shanghai.parent), shanghai.parent, genesis(FORKS).rules)?.computed ?? '',
-    /there from cancun on/,
+    /present from cancun on/,
   )
 })
 
-test('the first block of London has twice its parent’s gas limit, and the fork’s first base fee', () => {
+test('the first London block has twice its parent’s gas limit and the initial base fee', () => {
   const {
     londonBlock: _,
     terminalTotalDifficulty: _ttd,

@@ -22,7 +22,11 @@ const SINCE: readonly (readonly [field: keyof Header, fork: Fork])[] = [
   ['slotNumber', 'amsterdam'],
 ]
 
-/** The first field that breaks a rule, with the expected and the actual value. */
+/**
+ * Validates a header against its parent and the chain rules.
+ *
+ * @returns the first field that violates a rule, with the required and the actual value, or undefined
+ */
 export function headerDifference(header: Header, parent: Header, rules: Rules): Difference | undefined {
   const baseFee = isActive(rules, 'london') ? rules.set.nextBaseFee(parent) : undefined
   return (
@@ -44,14 +48,14 @@ function fieldDifference(header: Header, rules: Rules): Difference | undefined {
   for (const [field, fork] of SINCE) {
     const isThere = header[field] !== undefined
     if (rules.set.absentFields.includes(field)) {
-      if (isThere) return differs(field, 'absent on this chain', 'there')
+      if (isThere) return differs(field, 'absent on this chain', 'present')
       continue
     }
     if (isThere === isActive(rules, fork)) continue
     return differs(
       field,
-      isThere ? `absent before ${fork}` : `there from ${fork} on`,
-      isThere ? 'there' : 'absent',
+      isThere ? `absent before ${fork}` : `present from ${fork} on`,
+      isThere ? 'present' : 'absent',
     )
   }
   return undefined

@@ -57,7 +57,7 @@ function asJson(fields: HeaderFields, hash: string): Record<string, unknown> {
 
 const refusedAs = (code: string) => (thrown: unknown) => faultCode(thrown) === code
 
-test('a timestamp is found in a header’s bytes for any length of the fields before it', () => {
+test('timestampIn finds the timestamp for any length of the preceding fields', () => {
   for (const timestamp of [0, 1, 127, 128, 255, 256, 1_700_000_000, 2 ** 40])
     for (const more of [
       {},
@@ -68,12 +68,12 @@ test('a timestamp is found in a header’s bytes for any length of the fields be
     }
 })
 
-test('mainnet’s first header has its hash', () => {
+test('headerFromFields reproduces the mainnet genesis hash', () => {
   assert.equal(headerFromFields(MAINNET).hash, MAINNET_HASH)
   assert.deepEqual(ommersHash([]), MAINNET.ommersHash)
 })
 
-test('decoding a header of any fork from its bytes or from JSON returns the same header', () => {
+test('headers of every fork round-trip through RLP and JSON', () => {
   const names = Object.keys(LATER) as (keyof typeof LATER)[]
   for (let count = 0; count <= names.length; count++) {
     const fields = {
@@ -90,11 +90,11 @@ test('decoding a header of any fork from its bytes or from JSON returns the same
   }
 })
 
-test('a header with an optional field but not the one before it is refused', () => {
+test('headerFromFields rejects a gap in the optional fields', () => {
   assert.throws(() => headerFromFields({ ...MAINNET, blobGasUsed: 0n }), refusedAs('chain/malformed'))
 })
 
-test('a header with another hash is refused, and the error names unknown fields', () => {
+test('headerFromJson rejects a hash mismatch and lists the unknown fields', () => {
   const json = { ...asJson(MAINNET, MAINNET_HASH), gasUsed: '0x1', l1BlockNumber: '0x2', sendRoot: '0x' }
   assert.throws(
     () => headerFromJson(json),
@@ -109,7 +109,7 @@ test('a header with another hash is refused, and the error names unknown fields'
   )
 })
 
-test('JSON that is not a header is refused, and the error names the field', () => {
+test('headerFromJson rejects malformed JSON and names the field', () => {
   const wrong: Record<string, unknown> = {
     number: null, gasLimit: '21000g', difficulty: `0x${'f'.repeat(65)}`, timestamp: '0x20000000000000', logsBloom: '0x00', miner: '0x1',
     parentHash: undefined, gasUsed: -1, nonce: {},
@@ -126,7 +126,7 @@ test('JSON that is not a header is refused, and the error names the field', () =
     assert.throws(() => headerFromJson(value), refusedAs('chain/malformed'))
 })
 
-test('bytes that are not a header are refused', () => {
+test('headerFromRlp rejects malformed headers', () => {
   const list = decodeRlp(headerFromFields({ ...MAINNET, ...LATER }).rlp) as RlpItem[]
   const wrong: RlpItem[] = [
     list.slice(0, 14),

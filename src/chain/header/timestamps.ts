@@ -1,21 +1,31 @@
-/** Finds a chain's block time in the times of its blocks, and says when the timestamps of headers tell it. */
+/** Estimates a chain's block time, and decides whether an estimate from header timestamps can be trusted. */
 
-/** Faster chains must count a whole second for each block, so their timestamps run ahead of every clock. */
+/** Timestamps advance at least one second per block, so on faster chains they run ahead of the wall clock. */
 const STAMPED_MS_MIN = 1_500
-/** A longer time comes from a clock that was set, as in chains for tests. */
+/** A longer interval indicates that the clock was adjusted, as happens on test chains. */
 const STAMPED_MS_MAX = 60_000
 
-/** @param stampedMs milliseconds for each block, by the timestamps */
+/**
+ * Returns whether a block interval derived from header timestamps is plausible as the chain's real block
+ * time.
+ *
+ * @param stampedMs milliseconds per block
+ */
 export function isBlockTime(stampedMs: number): boolean {
   return stampedMs >= STAMPED_MS_MIN && stampedMs <= STAMPED_MS_MAX
 }
 
-/** The usual time between blocks, which a halt does not move. Null with fewer than two. @param times in ms, oldest first */
+/**
+ * Computes the median interval between blocks in milliseconds, which a chain halt does not skew.
+ *
+ * @param times in milliseconds, oldest first
+ * @returns null for fewer than two times
+ */
 export function medianGapMs(times: readonly number[]): number | null {
   return medianMs(times.slice(1).map((at, i) => at - (times[i] as number)))
 }
 
-/** Null without any gap. */
+/** Returns the median of the intervals in whole milliseconds, or null if there are none. */
 export function medianMs(gapsMs: readonly number[]): number | null {
   const median = gapsMs.toSorted((a, b) => a - b)[gapsMs.length >> 1]
   return median === undefined ? null : Math.round(median)

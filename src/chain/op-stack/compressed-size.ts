@@ -6,7 +6,11 @@ const INTERCEPT = -42_585_600
 const PER_BYTE = 836_500
 const SIZE_MIN = 100_000_000
 
-/** In millionths of a byte. @param raw canonical bytes */
+/**
+ * Estimates a transaction's compressed size, in millionths of a byte.
+ *
+ * @param raw the encoded transaction
+ */
 export function estimatedSize(raw: Uint8Array): bigint {
   return BigInt(Math.max(SIZE_MIN, INTERCEPT + PER_BYTE * fastLzLength(raw)))
 }

@@ -1,4 +1,7 @@
-/** The contract that Canyon's first block puts in place. Address and code are constants of the specification ("Preinstalls"). */
+/**
+ * The create2deployer contract, which the first Canyon block installs. Its address and code are constants of
+ * the OP stack specification ("Preinstalls").
+ */
 import type { Step } from '#chain/fork/rule-set.ts'
 import { fromHex } from '#lib/bytes.ts'
 

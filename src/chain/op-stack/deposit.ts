@@ -1,4 +1,7 @@
-/** Deposits, type 0x7e: transactions that were sent on L1 (OP stack specification, "Deposits"). Each block begins with one. */
+/**
+ * Deposit transactions, type 0x7e, which originate on L1 (OP stack specification, "Deposits"). Every block
+ * starts with one.
+ */
 import { jsonBigint, jsonBytes, jsonFixed } from '#chain/codec/json-fields.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
@@ -34,7 +37,7 @@ export const DEPOSIT: SystemType = {
     }
   },
   receiptExtra: ['depositNonce', 'depositReceiptVersion'],
-  // Regolith added the nonce. Canyon added the version, and only then both became part of the root.
+  // Regolith added the nonce and Canyon the version. The receipts root covers them only from Canyon on.
   isInRoot: ({ length }) => length > 1,
   nonceIn: ([nonce]) => nonce,
   commitments({ header: { requestsHash, withdrawalsRoot }, transactions, withdrawals }) {
@@ -44,17 +47,22 @@ export const DEPOSIT: SystemType = {
         (sum, { type, raw }) => (type === TYPE ? sum : sum + footprint(raw, scalar)),
         0n,
       ),
-      // Isthmus brought the requests hash, and made this a storage root, which only the state can prove.
+      // Isthmus added the requests hash and made `withdrawalsRoot` a storage root, which cannot be verified
+      // without the state.
       ...(requestsHash && withdrawalsRoot && withdrawals?.length === 0 && { withdrawalsRoot }),
     }
   },
 }
 
-/** @param raw canonical bytes @throws Fault chain/malformed, chain/rlp */
+/**
+ * Decodes a deposit transaction from its canonical bytes.
+ *
+ * @throws Fault chain/malformed, chain/rlp
+ */
 export function decodeDeposit(raw: Uint8Array) {
   const list = rlpList(decodeRlp(raw.subarray(1)), 'a deposit')
   if (list.length !== FIELDS)
-    throw new Fault('chain/malformed', `a deposit has ${FIELDS} fields, not ${list.length}`)
+    throw new Fault('chain/malformed', `deposit must have ${FIELDS} fields, got ${list.length}`)
   const [sourceHash, from, to, mint, value, gas, isSystemTx, data] = list
   return {
     sourceHash: rlpFixed(sourceHash, 32, 'sourceHash'),

@@ -1,6 +1,7 @@
 /**
- * The fees of a transaction beside its gas (OP stack specification: "L1-Cost fees" and "Operator fee"). The first deposit
- * of each block writes L1's prices into a contract. Execution reads that contract, and receipts read the deposit.
+ * Computes the fees that an OP stack transaction pays on top of gas (specification: "L1-Cost fees" and
+ * "Operator fee"). The first deposit of each block writes the L1 prices to a contract. Execution reads them
+ * from that contract, and receipts from the deposit.
  */
 import type { RpcFields } from '#chain/transaction/system-type.ts'
 import type { Payment } from '#wasm/evm-values.ts'
@@ -8,7 +9,9 @@ import { bigintFrom } from '#lib/bytes.ts'
 import { estimatedSize } from './compressed-size.ts'
 import { isFrom, type OpFork } from './forks.ts'
 
-/** Wei per gas on L1, and scalars in millionths. The first block of Ecotone still has Bedrock's. */
+/**
+ * L1 prices in wei per gas, and scalars in millionths. The first Ecotone block still uses the Bedrock form.
+ */
 type Prices = { readonly baseFee: bigint; readonly scalar: bigint } & (
   | { readonly overhead: bigint }
   | { readonly blobBaseFee: bigint; readonly blobScalar: bigint }
@@ -17,14 +20,15 @@ type Prices = { readonly baseFee: bigint; readonly scalar: bigint } & (
 const MILLION = 1_000_000n
 const BYTE_GAS = 16n
 const WORD_MAX = 2n ** 256n - 1n
-/** Of the L1 block contract. */
+/** Storage slots of the L1Block contract. */
 const SLOT = { baseFee: 1n, scalars: 3n, overhead: 5n, scalar: 6n, blobBaseFee: 7n, operator: 8n }
-/** The first deposit's data has this many bytes from each fork's second block on. */
+/** Length of the first deposit's data, from the second block of each fork on. */
 const ATTRIBUTES_BYTES = { bedrock: 260, jovian: 178 }
 
 /**
- * The payment of each transaction of a block, by its canonical bytes.
- * @param slot reads the L1 block contract. A witness has only the slots that op-geth reads.
+ * Returns a function that computes the L1 and operator fees of an encoded transaction in one block.
+ *
+ * @param slot reads the L1Block contract. A witness contains only the slots that op-geth reads.
  */
 export function surcharges(fork: OpFork, slot: (key: bigint) => bigint): (raw: Uint8Array) => Payment {
   const prices = storedPrices(fork, slot)
@@ -68,7 +72,11 @@ function calldataGas(raw: Uint8Array): bigint {
   return BigInt(raw.reduce((gas, byte) => gas + (byte === 0 ? 4 : 16), 0))
 }
 
-/** The fields that op-geth adds to receipts. @param attributes the data of the block's first deposit */
+/**
+ * Returns a function that computes the fee fields that op-geth adds to a transaction's receipt.
+ *
+ * @param attributes the data of the block's first deposit
+ */
 export function feeFields(fork: OpFork, attributes: Uint8Array): (raw: Uint8Array) => RpcFields {
   const at = (from: number, bytes: number): bigint => bigintFrom(attributes.subarray(from, from + bytes))
   if (attributes.length >= ATTRIBUTES_BYTES.bedrock) {
@@ -95,7 +103,7 @@ export function feeFields(fork: OpFork, attributes: Uint8Array): (raw: Uint8Arra
   })
 }
 
-/** Gas for each byte on L1 (Jovian: "DA footprint block limit"); 0 before. */
+/** Returns the gas per byte of L1 data (Jovian: "DA footprint block limit"), or 0 before Jovian. */
 export function footprintScalar(attributes: Uint8Array): bigint {
   return attributes.length === ATTRIBUTES_BYTES.jovian ? bigintFrom(attributes.subarray(-2)) : 0n
 }
@@ -104,7 +112,7 @@ export function footprint(raw: Uint8Array, scalar: bigint): bigint {
   return scalar === 0n ? 0n : (estimatedSize(raw) / MILLION) * scalar
 }
 
-/** Go's %.10g. */
+/** Formats a number as Go's `%.10g` does. */
 function floatText(value: number): string {
   const rounded = Number(value.toPrecision(10))
   if (rounded === 0 || (rounded >= 1e-4 && rounded < 1e10)) return String(rounded)

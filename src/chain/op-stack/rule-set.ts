@@ -1,4 +1,4 @@
-/** The OP stack's rule set at each fork from Bedrock to Jovian, as op-geth 1.101702.3 has it. */
+/** The OP stack's rule set for each fork from Bedrock to Jovian, following op-geth 1.101702.3. */
 import { type Difference, differs } from '#chain/block/difference.ts'
 import { nextBaseFee } from '#chain/block/fees.ts'
 import { ETHEREUM } from '#chain/ethereum/rule-set.ts'
@@ -17,7 +17,7 @@ const MESSAGE_PASSER = fromHex('0x4200000000000000000000000000000000000016')
 const BASE_FEE_VAULT = fromHex('0x4200000000000000000000000000000000000019')
 
 export interface OpParameters {
-  /** EIP-1559's parameters, until Holocene's headers have their own. */
+  /** The EIP-1559 parameters. From Holocene on, headers carry their own. */
   readonly elasticity: bigint
   readonly denominator: bigint
   readonly canyonTime: number | undefined
@@ -26,7 +26,7 @@ export interface OpParameters {
 export function opRuleSet(fork: OpFork, parameters: OpParameters): RuleSet {
   return {
     ...ETHEREUM,
-    // The gas limit is set on L1, and may change at once.
+    // The gas limit is set on L1 and may change by any amount between blocks.
     headerDifference: (header) => extraDifference(header, fork),
     nextBaseFee: (parent) =>
       baseFeeAfter(parent, (isFrom(fork, 'holocene') && marketOf(parent)) || parameters),
@@ -45,7 +45,9 @@ export function opRuleSet(fork: OpFork, parameters: OpParameters): RuleSet {
   }
 }
 
-/** Prices are read once, after the deposits that set them. */
+/**
+ * Returns the per-transaction options of a block. L1 prices are read once, after the deposits that set them.
+ */
 function termsOfBlock(fork: OpFork, state: BlockState): (transaction: Transaction) => Terms {
   let surchargeOf: ReturnType<typeof surcharges> | undefined
   return ({ type, raw }) => {
@@ -67,7 +69,10 @@ interface FeeMarket {
   readonly baseFeeMin?: bigint
 }
 
-/** By version: Holocene's is `0 ‖ denominator 4 ‖ elasticity 4`, and Jovian's is 1 with the least base fee (8) added. */
+/**
+ * Length of `extraData` by version. Holocene: `0 ‖ denominator 4 ‖ elasticity 4`. Jovian: version 1, with the
+ * minimum base fee (8) appended.
+ */
 const EXTRA_BYTES = [9, 17]
 
 function marketOf({ extraData }: Header): FeeMarket | undefined {
@@ -85,17 +90,22 @@ function extraDifference(header: Header, fork: OpFork): Difference | undefined {
   if (!isFrom(fork, 'holocene')) return differs('extraData', '0x', toHex(extraData))
   const version = isFrom(fork, 'jovian') ? 1 : 0
   if (extraData[0] === version && marketOf(header) !== undefined) return undefined
-  return differs('extraData', `EIP-1559's parameters in version ${version}`, toHex(extraData))
+  return differs('extraData', `EIP-1559 parameters in version ${version}`, toHex(extraData))
 }
 
-/** From Jovian on `blobGasUsed` is the block's footprint on L1, which counts where it exceeds the gas. */
+/**
+ * From Jovian on, `blobGasUsed` holds the block's DA footprint, which replaces the gas used if it is larger.
+ */
 function baseFeeAfter(parent: Header, { baseFeeMin = 0n, ...market }: FeeMarket): bigint {
   const { gasUsed, blobGasUsed = 0n } = parent
   const fee = nextBaseFee({ ...parent, gasUsed: gasUsed > blobGasUsed ? gasUsed : blobGasUsed }, market)
   return fee > baseFeeMin ? fee : baseFeeMin
 }
 
-/** Longest inputs in bytes, by address: the BN254 pairing, and BLS12-381's two multiplications and pairing. */
+/**
+ * Maximum input length in bytes, by precompile address: the BN254 pairing, and the two BLS12-381 MSMs and
+ * pairing.
+ */
 const INPUT_BYTES_MAX: readonly (readonly [OpFork, Readonly<Record<number, number>>])[] = [
   ['jovian', { 8: 81_984, 12: 288_960, 14: 278_784, 15: 156_672 }],
   ['isthmus', { 8: 112_687, 12: 513_760, 14: 488_448, 15: 235_008 }],

@@ -1,4 +1,4 @@
-/** The forks of an OP-stack chain, from a genesis `config` in op-geth's format. */
+/** Parses the fork schedule of an OP stack chain from a genesis `config` in op-geth's format. */
 import { jsonBigint, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
 import { ethereumFamily, whenOf } from '#chain/ethereum/schedule.ts'
 import type { BlobParameters, ChainConfig, ChainFamily, Rules } from '#chain/fork/rules.ts'
@@ -6,9 +6,9 @@ import { Fault } from '#lib/fault.ts'
 import { EVM_OF, isFrom, OP_FORKS, type OpFork } from './forks.ts'
 import { type OpParameters, opRuleSet } from './rule-set.ts'
 
-/** Each of Ethereum's forks by time comes with one of the OP stack's. */
+/** Each timestamp-based Ethereum fork activates together with an OP stack fork. */
 const TWINS = { shanghaiTime: 'canyonTime', cancunTime: 'ecotoneTime', pragueTime: 'isthmusTime' }
-/** Headers have the fields of blobs, and BLOBBASEFEE reads 1. */
+/** Headers have the blob fields, but blocks have no blobs and BLOBBASEFEE returns 1. */
 const NO_BLOBS: BlobParameters = { target: 0, max: 0, baseFeeUpdateFraction: 1n }
 
 export const opStackFamily: ChainFamily = {
@@ -39,7 +39,7 @@ function read(json: JsonObject): ChainConfig {
   const rulesAt = (number: number, timestamp: number): Rules => {
     const found = number < bedrock ? undefined : forks.findLast(({ at }) => timestamp >= at)
     if (found !== undefined) return found.rules
-    throw new Fault('chain/unknown-fork', `drover does not know the rules before bedrockBlock ${bedrock}`)
+    throw new Fault('chain/unknown-fork', `blocks before bedrockBlock ${bedrock} are not supported`)
   }
   const blocks = opStackFamily.forkKeys.flatMap((key) =>
     key.endsWith('Block') ? (whenOf(json, key) ?? []) : [],

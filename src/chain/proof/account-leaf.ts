@@ -1,4 +1,4 @@
-/** An account as its leaf in the state trie has it (Yellow Paper, section 4.1). */
+/** Decodes an account from its leaf in the state trie (Yellow Paper §4.1). */
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpFixed, rlpList } from '#chain/codec/rlp-fields.ts'
 
@@ -9,7 +9,11 @@ export interface AccountLeaf {
   readonly codeHash: Uint8Array
 }
 
-/** @throws Fault chain/rlp, chain/malformed */
+/**
+ * Decodes the RLP list `[nonce, balance, storageRoot, codeHash]`.
+ *
+ * @throws Fault chain/rlp, chain/malformed
+ */
 export function accountLeaf(rlp: Uint8Array): AccountLeaf {
   const list = rlpList(decodeRlp(rlp), 'an account')
   return {

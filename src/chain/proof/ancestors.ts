@@ -1,4 +1,4 @@
-/** Hashes of the blocks below a block, from headers that are linked to it by their hashes. */
+/** Resolves a block's ancestor hashes from untrusted headers, by following parent hashes. */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
@@ -6,15 +6,17 @@ import { fromHex } from '#lib/bytes.ts'
 import { Preimages } from './preimages.ts'
 
 export interface Ancestors {
-  /** Undefined where its header is not among those given. */
+  /** The parent header, or undefined if it was not supplied. */
   readonly parent: Header | undefined
-  /** Undefined where a header between the block and `number` is not among those given. */
+  /** Returns an ancestor's hash, or undefined if a header between it and the block was not supplied. */
   hashAt(number: number): BlockHash | undefined
 }
 
 /**
- * @param headers RLP, in any order
- * @throws Fault chain/rlp, chain/malformed where a linked header is not one
+ * Creates a lookup of a block's ancestors. Headers that do not link to the block are ignored.
+ *
+ * @param headers RLP-encoded, in any order
+ * @throws Fault chain/rlp, chain/malformed if a linked header cannot be decoded
  */
 export function ancestorsOf(
   block: Pick<Header, 'number' | 'parentHash'>,
@@ -26,7 +28,7 @@ export function ancestorsOf(
     return rlp && headerFromRlp(rlp)
   }
   const parent = read(block.parentHash)
-  /** From the parent down. */
+  /** Ancestor hashes, starting with the parent's. */
   const hashes = [block.parentHash]
   let oldest = parent
   return {

@@ -1,8 +1,9 @@
 /**
- * If a branch has one child left after a removal, that child takes the branch's place with a longer path. The
- * old trie refers to the child by its old hash, and no proof from before the change contains the child. But
- * the proof of the removed key *after* the change ends with the child. Its path, cut at the right place,
- * gives the old node again.
+ * Reconstructs the trie node that a deletion needs but that no pre-state proof contains.
+ *
+ * When a deletion leaves a branch with one child, the branch collapses and the child replaces it with a
+ * longer path. The old trie refers to that child only by its old hash. However, the post-state proof of the
+ * deleted key ends with the child, and trimming its path yields the old node.
  */
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { hexPrefix, nibblesOf } from '#chain/trie/nibbles.ts'
@@ -12,8 +13,9 @@ const ODD = 1
 const LEAF = 2
 
 /**
- * The possible forms of a node before it moved up: one for each length of its path. The right one is found by
- * its hash. A former branch is not among them, because its content is never needed.
+ * Returns the RLP of every form that a node could have had before its parent collapsed, one per path length.
+ * The caller finds the right one by hash. A branch is not among them, because its content is never needed.
+ *
  * @throws Fault chain/rlp
  */
 export function formerNodes(rlp: Uint8Array): Uint8Array[] {

@@ -1,4 +1,4 @@
-/** Reads a trie node from its RLP. */
+/** Decodes a node of a partial trie from its RLP. */
 import { payloadFrom, payloadTo } from '#chain/codec/rlp-scan.ts'
 import { nibblesOf, setNibble } from '#chain/trie/nibbles.ts'
 import { Fault } from '#lib/fault.ts'
@@ -11,7 +11,9 @@ const ODD = 1
 const LEAF = 2
 
 /**
- * @param key a key that leads to the node
+ * Decodes a branch, extension or leaf. Its children stay unresolved.
+ *
+ * @param key any key whose path leads through the node
  * @param depth the number of nibbles above the node
  * @throws Fault chain/malformed
  */
@@ -28,11 +30,11 @@ export function openNode(rlp: Uint8Array, reference: Closed, key: Uint8Array, de
   const isLeaf = (flags & LEAF) !== 0
   const end = depth + path.length
   if (isLeaf ? end !== KEY_NIBBLES : path.length === 0 || end >= KEY_NIBBLES)
-    throw malformed('does not fit in the length of a key')
+    throw malformed('has an invalid path length')
   if (isLeaf)
     return new Leaf(keyOf(key, depth, path), depth, rlp.subarray(payloadFrom(rlp, valueAt)), reference)
   const child = closedAt(rlp, valueAt)
-  if (child === undefined) throw malformed('leads to nothing')
+  if (child === undefined) throw malformed('is an extension without a child')
   return new Extension(path, child, reference)
 }
 
@@ -50,7 +52,7 @@ function keyOf(key: Uint8Array, depth: number, path: Uint8Array): Uint8Array {
   return whole
 }
 
-/** Such a node has the hash that a state root names. So the chain itself is broken. */
+/** The node's hash is committed to by a state root, so if it is malformed, the chain itself is broken. */
 function malformed(why: string): Fault<'chain/malformed'> {
-  return new Fault('chain/malformed', `a trie node ${why}`)
+  return new Fault('chain/malformed', `trie node ${why}`)
 }

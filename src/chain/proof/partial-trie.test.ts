@@ -27,7 +27,7 @@ const entriesOf = (leaves: Leaves, keyOf: (n: number) => Uint8Array): TrieEntry[
 const rootOf = (leaves: Leaves, keyOf: (n: number) => Uint8Array): Uint8Array =>
   trieRoot(entriesOf(leaves, keyOf))
 
-/** The nodes on the paths of the keys, and where a removal leaves a node alone, that node. */
+/** Returns the nodes on the paths of the keys, plus any sibling that a deletion leaves as an only child. */
 function witnessOf(
   before: Leaves,
   after: Leaves,
@@ -55,7 +55,7 @@ const scene = fc.record({
   reads: fc.array(numbers, { maxLength: 10 }),
 })
 
-test('a trie of the touched paths alone has the root of the whole trie after any changes', () => {
+test('PartialTrie computes the root of the full trie from the touched paths alone', () => {
   fc.assert(
     fc.property(scene, ({ keyOf, before, puts, removals, reads }) => {
       const present = [...before.keys()]
@@ -79,7 +79,7 @@ test('a trie of the touched paths alone has the root of the whole trie after any
   )
 })
 
-test('a key whose path is not known is missing, not absent', () => {
+test('PartialTrie throws MissingNode for an unknown path instead of reporting absence', () => {
   const leaves = new Map(Array.from({ length: 50 }, (_, n) => [n, Uint8Array.of(n + 1)]))
   const root = rootOf(leaves, hashedKeyOf)
   const trie = new PartialTrie(root, new Preimages(witnessOf(leaves, leaves, [7], hashedKeyOf)))
@@ -99,7 +99,7 @@ test('a key whose path is not known is missing, not absent', () => {
   )
 })
 
-test('an unknown neighbour of a removed leaf counts as a branch, and is named', () => {
+test('PartialTrie assumes that an unknown sibling of a deleted leaf is a branch, and reports it', () => {
   const keyOf = (n: number): Uint8Array => fromHex(`0x${n.toString(16).padEnd(64, '0')}`)
   const valueOf = (n: number): Uint8Array => new Uint8Array(40).fill(n)
   for (const [neighbours, isRight] of [

@@ -1,7 +1,7 @@
 /**
- * A Merkle-Patricia trie (Yellow Paper appendix D) of which only some nodes are known. Reads and changes walk
- * down from the root. A node that the walk needs and that was not given ends it with {@link MissingNode}, because an
- * unknown leaf must never count as absent.
+ * A Merkle-Patricia trie (Yellow Paper appendix D) of which only some nodes are known, such as those in a
+ * witness. Reads and updates resolve nodes from the root down. If a required node was not supplied, they
+ * throw {@link MissingNode}, because an unknown leaf must never be treated as absent.
  */
 import { nibbleAt, nibblesOf, setNibble, sharedNibbles } from '#chain/trie/nibbles.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
@@ -13,16 +13,17 @@ import { Branch, type Child, type Closed, Extension, Leaf, type Node, rootOf } f
 const HASH_BYTES = 32
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 
+/** Reports that a trie operation needs a node that was not supplied. */
 export class MissingNode extends Error {
   readonly hash: Hex
   constructor(hash: Hex) {
-    super(`the trie node ${hash} is missing`)
+    super(`trie node ${hash} was not supplied`)
     this.hash = hash
   }
 }
 
 export interface LeafChange {
-  /** Hashed, 32 bytes. It must not change later. */
+  /** The hashed key, 32 bytes. The caller must not modify it afterwards. */
   readonly key: Uint8Array
   /** Undefined removes the leaf. */
   readonly value: Uint8Array | undefined
@@ -31,7 +32,7 @@ export interface LeafChange {
 export class PartialTrie {
   readonly #nodes: Preimages
   #root: Child | undefined
-  /** Closed children that took the place of their branch and are not known, by the removed key: see `#lifted`. */
+  /** Hashes of unknown siblings that replaced a collapsed branch, by deleted key. See `#collapse`. */
   readonly #assumed = new Map<Uint8Array, Hex>()
 
   constructor(root: Uint8Array, nodes: Preimages) {
@@ -39,7 +40,11 @@ export class PartialTrie {
     this.#root = equalBytes(root, EMPTY_ROOT) ? undefined : root
   }
 
-  /** @throws MissingNode */
+  /**
+   * Returns the value under a hashed key, or undefined if it is absent.
+   *
+   * @throws MissingNode
+   */
   get(key: Uint8Array): Uint8Array | undefined {
     let depth = 0
     let node = this.#openRoot(key)
@@ -53,9 +58,10 @@ export class PartialTrie {
   }
 
   /**
-   * Removed leaves come last. A branch that has got a new child by then does not dissolve, so fewer nodes must
-   * be known.
-   * @throws MissingNode; the trie then has some of the changes
+   * Applies the changes, deletions last. A branch that has gained a child by then does not collapse, so fewer
+   * nodes are required.
+   *
+   * @throws MissingNode, which leaves the trie partly updated
    */
   change(changes: readonly LeafChange[]): void {
     for (const { key, value } of changes)
@@ -64,13 +70,13 @@ export class PartialTrie {
       if (value === undefined) this.#root = this.#remove(this.#openRoot(key), key, 0)
   }
 
-  /** 32 bytes. */
+  /** Computes the 32-byte root hash. */
   root(): Uint8Array {
     return this.#root === undefined ? EMPTY_ROOT : rootOf(this.#root)
   }
 
   /**
-   * Hashes of unknown nodes that were assumed to be branches, by the removed key next to them. If an
+   * Hashes of unknown nodes that were assumed to be branches, keyed by the deleted sibling's key. If an
    * assumption is false, the root is wrong.
    */
   get assumed(): ReadonlyMap<Uint8Array, Hex> {
@@ -121,7 +127,7 @@ export class PartialTrie {
     return child && this.#lifted(path, child, key, depth)
   }
 
-  /** The child of a former branch or extension at `depth`, which now takes its place. */
+  /** Returns the node that replaces a branch or extension at `depth` with only `child` below it. */
   #lifted(path: Uint8Array, child: Child, key: Uint8Array, depth: number): Node {
     const node = this.#openNeighbour(path, child, key, depth)
     if (node instanceof Leaf) return new Leaf(node.key, depth, node.value)
@@ -130,8 +136,8 @@ export class PartialTrie {
   }
 
   /**
-   * Some witnesses leave out the last child of a branch where that child is a branch too. Its content is not
-   * needed, so an unknown node counts as a branch here.
+   * Resolves the remaining child of a collapsing branch. Some witnesses omit that child if it is itself a
+   * branch, because its content is not needed. An unknown node is therefore assumed to be a branch.
    */
   #openNeighbour(path: Uint8Array, child: Child, key: Uint8Array, depth: number): Child {
     if (!(child instanceof Uint8Array)) return child

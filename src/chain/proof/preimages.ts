@@ -1,6 +1,6 @@
 /**
- * Byte strings that are found by their keccak-256. The sender of a witness cannot give a wrong node or code,
- * because a changed one has another hash and is never found.
+ * A lookup of byte strings by their keccak-256 hash. It makes witnesses tamper-proof: an altered node or code
+ * has a different hash and is never found.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes } from '#lib/bytes.ts'
@@ -8,12 +8,12 @@ import { equalBytes } from '#lib/bytes.ts'
 interface Preimage {
   readonly hash: Uint8Array
   readonly bytes: Uint8Array
-  /** Another one whose hash begins with the same bits. */
+  /** The next entry with the same hash prefix. */
   readonly next: Preimage | undefined
 }
 
 export class Preimages {
-  /** Small integers are much faster keys than texts of whole hashes. */
+  /** Keyed by hash prefix, because small integers are much faster map keys than hex strings. */
   readonly #byPrefix = new Map<number, Preimage>()
 
   constructor(all: readonly Uint8Array[]) {

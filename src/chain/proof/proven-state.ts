@@ -1,6 +1,6 @@
 /**
- * The state at one block as far as a witness has it: a view for the EVM, and the state root after a delta. Each
- * account and slot is hashed and looked up once.
+ * The partial state of a block, backed by the trie nodes in a witness. It serves reads to the EVM and
+ * computes the state root after a delta. Each account and slot is hashed and looked up only once.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import type { Witness } from '#chain/block/witness.ts'
@@ -19,7 +19,10 @@ import { type LeafChange, MissingNode, PartialTrie } from './partial-trie.ts'
 import { Preimages } from './preimages.ts'
 
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
-/** Integers in a leaf have no leading zeros. */
+/**
+ * End offsets of the fields in an account record. Leaf integers have no leading zeros, so they are
+ * right-aligned.
+ */
 const NONCE_END = 8
 const BALANCE_END = 40
 
@@ -37,13 +40,17 @@ interface Slot {
   readonly value: Uint8Array | undefined
 }
 
-/** An unknown node beside an account or slot that was removed. */
+/** An unknown sibling node of a deleted account or slot. */
 export interface AssumedNode {
   readonly hash: Hex
   readonly address: Hex
   readonly slot?: Hex
 }
 
+/**
+ * Serves state reads that are verified against a state root. Keys that the witness does not cover read as
+ * missing.
+ */
 export class ProvenState implements StateView {
   readonly #nodes: Preimages
   readonly #codes: Preimages
@@ -93,12 +100,13 @@ export class ProvenState implements StateView {
   }
 
   /**
-   * The state root after a block's delta. Only for blocks from Cancun on, which clear no storage (EIP-6780). Call
-   * it once, because the view then has some of the changes.
+   * Computes the state root after a block's delta. Only for blocks from Cancun on, which clear no storage
+   * (EIP-6780). Call it only once, because it modifies the view's tries.
+   *
    * @throws MissingNode
    */
   rootAfter(delta: Delta): Uint8Array {
-    assert(delta.cleared.length === 0, 'a block from Cancun on clears no storage')
+    assert(delta.cleared.length === 0, 'delta must not clear storage from Cancun on')
     const written = this.#writeSlots(delta)
     const { count, addresses, exists, nonces, balances, codeHashes } = delta.accounts
     const changes: LeafChange[] = []
@@ -113,14 +121,17 @@ export class ProvenState implements StateView {
       changes.push(leafChange(account, exists[i] === 1 ? leaf : undefined))
     }
     for (const account of written) {
-      assert(account.leaf !== undefined, 'an account with a changed slot exists')
+      assert(account.leaf !== undefined, 'account with a changed slot must exist')
       changes.push(leafChange(account, account.leaf))
     }
     this.#trie.change(changes)
     return this.#trie.root()
   }
 
-  /** With the changes of {@link rootAfter}. Undefined where the witness does not show that the account exists. */
+  /**
+   * Returns an account's storage root, including the changes of {@link rootAfter}, or undefined unless the
+   * witness proves that the account exists.
+   */
   storageRoot(address: Address): Uint8Array | undefined {
     const isThere = this.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found
     return isThere ? this.#account(address).storage.root() : undefined

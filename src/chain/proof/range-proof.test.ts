@@ -32,7 +32,7 @@ function anyRange(trie: ServedTrie) {
   return trie.range(prng.pick([ZERO, key, flipped(key), prng.bytes(32)]), prng.between(1, 12))
 }
 
-test('leaves in order give the root of the whole trie, again and again in one builder', () => {
+test('RootBuilder computes the trie root from sorted leaves and can be reused', () => {
   const builder = new RootBuilder()
   for (const { root, leaves } of [...tries, serveTrie([])]) {
     for (const { key, value } of leaves) builder.leaf(key, value)
@@ -40,7 +40,7 @@ test('leaves in order give the root of the whole trie, again and again in one bu
   }
 })
 
-test('a true range is proven, and says whether the trie goes on', () => {
+test('proveRange accepts a valid range and reports whether more leaves follow', () => {
   for (let i = 0; i < 2_000; i++) {
     const trie = prng.pick(tries)
     const range = anyRange(trie)
@@ -49,7 +49,7 @@ test('a true range is proven, and says whether the trie goes on', () => {
   }
 })
 
-test('without a proof only the whole trie is a range', () => {
+test('proveRange accepts an empty proof only for the entire trie', () => {
   for (const { root, leaves } of tries) {
     assert.equal(proveRange(root, { origin: ZERO, leaves, proof: [] }), false)
     const part = { origin: ZERO, leaves: leaves.slice(0, -1), proof: [] }
@@ -70,7 +70,7 @@ const ALTERATIONS: Record<string, (leaves: TrieEntry[], at: number, leaf: TrieEn
   'another order': (leaves) => leaves.toReversed(),
 }
 
-test('of 10,000 altered pages none is taken, although each has the best proof that there is for it', () => {
+test('proveRange rejects 10,000 altered ranges, each with its best possible proof', () => {
   for (const [name, alter] of Object.entries(ALTERATIONS))
     for (let refused = 0; refused < 1_000; ) {
       const trie = prng.pick(tries)
@@ -78,7 +78,7 @@ test('of 10,000 altered pages none is taken, although each has the best proof th
       if (honest.length === 0) continue
       const at = prng.between(0, honest.length - 1)
       const leaves = alter(honest, at, honest[at] as TrieEntry)
-      // A page that only ends earlier is true.
+      // A range that merely ends earlier is still valid.
       if (isDeepStrictEqual(leaves, trie.range(origin, Math.max(1, leaves.length)).leaves)) continue
       const page = { origin, leaves, proof: [...proof, ...trie.proof(leaves.at(-1)?.key ?? origin)] }
       assert.throws(() => proveRange(trie.root, page), { code: 'chain/range-proof' }, name)
@@ -86,7 +86,7 @@ test('of 10,000 altered pages none is taken, although each has the best proof th
     }
 })
 
-test('a proof with an altered node is refused', () => {
+test('proveRange rejects a proof with an altered node', () => {
   for (const trie of tries) {
     const range = anyRange(trie)
     const node = toHex(prng.pick(range.proof))

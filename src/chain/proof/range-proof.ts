@@ -1,8 +1,10 @@
 /**
- * Proves that a list contains all leaves of a trie between two keys (devp2p, caps/snap.md). The proof has the
- * nodes on the paths to both ends, and these nodes commit to everything outside the range. The range is
- * correct exactly when the outside and the leaves together give the root. No node of the proof stands for
- * anything inside.
+ * Verifies range proofs of the snap protocol (devp2p, caps/snap.md), which show that a list contains all
+ * leaves of a trie between two keys.
+ *
+ * The proof holds the nodes on the paths to both ends, and they commit to everything outside the range. The
+ * range is correct iff its leaves and the outside subtrees together reproduce the root. Proof nodes are never
+ * used for anything inside the range.
  */
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList } from '#chain/codec/rlp-fields.ts'
@@ -14,14 +16,17 @@ import { compareBytes, equalBytes, type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 
 export interface RangeClaim {
-  /** The range begins at this key of 32 bytes, and ends at its last leaf. Without leaves it has no end. */
+  /**
+   * The 32-byte key at which the range starts. The range ends at its last leaf, or is unbounded if it has
+   * none.
+   */
   readonly origin: Uint8Array
   readonly leaves: readonly TrieEntry[]
   /** Nodes in any order. Empty where the leaves are the whole trie. */
   readonly proof: readonly Uint8Array[]
 }
 
-/** A leaf or a subtree beside the path of a key. */
+/** A leaf or subtree that branches off the path of a key. */
 interface Outside {
   readonly path: Uint8Array
   add(builder: RootBuilder): void
@@ -32,8 +37,10 @@ const ODD = 0x10
 const LEAF = 0x20
 
 /**
- * Returns whether the trie has more leaves behind the range.
- * @param builder an empty one, for a caller with many small tries
+ * Verifies a range of leaves against a trie root.
+ *
+ * @param builder an empty builder to reuse, for callers that verify many small tries
+ * @returns whether the trie has more leaves after the range
  * @throws Fault chain/range-proof, chain/rlp, chain/malformed
  */
 export function proveRange(
@@ -53,17 +60,17 @@ export function proveRange(
   for (const item of before) item.add(builder)
   for (const { key, value } of leaves) builder.leaf(key, value)
   for (const item of behind) item.add(builder)
-  if (!equalBytes(builder.root(), root)) throw unproven('its leaves give another root')
+  if (!equalBytes(builder.root(), root)) throw unproven('root mismatch')
   return behind.length > 0
 }
 
 function checkOrder(origin: Uint8Array, leaves: readonly TrieEntry[]): void {
   let last: Uint8Array | undefined
   for (const { key, value } of leaves) {
-    if (2 * key.length !== KEY_NIBBLES) throw unproven('a key is not a hash')
-    if (value.length === 0 || value.length > LEAF_BYTES_MAX) throw unproven('a leaf has an impossible size')
+    if (2 * key.length !== KEY_NIBBLES) throw unproven('key is not 32 bytes')
+    if (value.length === 0 || value.length > LEAF_BYTES_MAX) throw unproven('leaf size is out of range')
     if (last === undefined ? compareBytes(key, origin) < 0 : compareBytes(key, last) <= 0)
-      throw unproven('its keys do not ascend from its origin')
+      throw unproven('keys are not in ascending order from the origin')
     last = key
   }
 }
@@ -95,7 +102,7 @@ function* beside(key: Uint8Array, root: Uint8Array, nodes: ReadonlyMap<Hex, Uint
 function resolve(reference: RlpItem, nodes: ReadonlyMap<Hex, Uint8Array>): readonly RlpItem[] {
   if (!(reference instanceof Uint8Array)) return reference
   const node = nodes.get(toHex(reference))
-  if (node === undefined) throw unproven('its proof lacks a node')
+  if (node === undefined) throw unproven('proof lacks a node')
   return rlpList(decodeRlp(node), 'a trie node')
 }
 
@@ -116,5 +123,5 @@ function subtree(path: Uint8Array, nibbles: number, child: RlpItem): Outside {
 }
 
 function unproven(why: string): Fault<'chain/range-proof'> {
-  return new Fault('chain/range-proof', `a range of the state is not proven: ${why}`)
+  return new Fault('chain/range-proof', `invalid range proof: ${why}`)
 }

@@ -1,12 +1,13 @@
 /**
- * The nodes of a partial trie. A child stays closed, as its parent's RLP contains it, until a key leads through
- * it. A changed node has no reference until the root is computed. So each node is hashed once for all changes.
+ * The node types of a partial trie. A child remains an unresolved reference in its parent's RLP until a key's
+ * path leads through it. A modified node has no reference until the root is computed, so each node is hashed
+ * once per batch of changes.
  */
 import { payloadFrom, payloadTo } from '#chain/codec/rlp-scan.ts'
 import { embed, extensionRlp, leafRlp } from '#chain/trie/reference.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 
-/** The hash of a node, or its RLP if that is shorter than 32 bytes. */
+/** An unresolved node: its hash, or its RLP if that is shorter than 32 bytes. */
 export type Closed = Uint8Array
 export type Node = Branch | Extension | Leaf
 export type Child = Node | Closed
@@ -17,7 +18,7 @@ const EMPTY_ITEM = 0x80
 /** The RLP of a branch without children. */
 const NO_CHILDREN = Uint8Array.of(0xd1, ...new Uint8Array(17).fill(EMPTY_ITEM))
 const BRANCH_HEAD_BYTES_MAX = 3
-/** Head, children and the value, which is always empty. */
+/** The list prefix, 16 children and the value, which is always empty. */
 const BRANCH_BYTES_MAX = BRANCH_HEAD_BYTES_MAX + 16 * (1 + HASH_BYTES) + 1
 
 export class Leaf {
@@ -56,7 +57,7 @@ export class Extension {
     return this.#child
   }
 
-  /** Replaces the closed child by the same child. */
+  /** Replaces the child's reference with the decoded node. */
   opened(child: Node): void {
     this.#child = child
   }
@@ -68,7 +69,7 @@ export class Extension {
 
 export class Branch {
   readonly #rlp: Uint8Array
-  /** A child whose bit is not in `#taken` is still in `#rlp`. */
+  /** Children whose bit is not set in `#decodedMask` are read from `#rlp`. */
   readonly #children: (Child | undefined)[] = []
   #taken = 0
   #reference: Closed | undefined
@@ -85,7 +86,7 @@ export class Branch {
     return closedAt(this.#rlp, at)
   }
 
-  /** Replaces the closed child by the same child. */
+  /** Replaces a child's reference with the decoded node. */
   opened(nibble: number, child: Node): void {
     this.#children[nibble] = child
     this.#taken |= 1 << nibble
@@ -153,7 +154,7 @@ function writeChild(out: Uint8Array, at: number, child: Child | undefined): numb
   return at
 }
 
-/** Writes the list's head directly before its payload. Returns where the head begins. */
+/** Writes the list prefix directly before the payload, and returns the offset at which it starts. */
 function writeHead(out: Uint8Array, payloadBytes: number): number {
   const from = payloadBytes < 56 ? 2 : payloadBytes < 0x100 ? 1 : 0
   if (from === 2) out[2] = 0xc0 + payloadBytes

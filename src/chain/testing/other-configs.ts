@@ -1,4 +1,4 @@
-/** Genesis configs of chains with other rules, for tests. */
+/** Genesis configs of OP stack and Polygon chains, for tests. */
 import { BOR_FORKS, SHARED_FORKS } from '#chain/bor/rule-set.ts'
 import { OP_FORKS } from '#chain/op-stack/forks.ts'
 
@@ -7,7 +7,11 @@ const TO_LONDON = atGenesis(
   'homestead eip150 eip155 eip158 byzantium constantinople petersburg istanbul berlin london'.split(' '),
 )
 
-/** @param times of Regolith and the forks after it; by default all are active from the genesis on */
+/**
+ * Builds an OP stack config.
+ *
+ * @param times activation times of Regolith and later forks; by default all are active from genesis
+ */
 export function opConfig(
   chainId: number,
   times: readonly number[] = OP_FORKS.map(() => 0),
@@ -26,7 +30,11 @@ export function opConfig(
   }
 }
 
-/** @param bor changes of `config.bor`, in which all forks are active from the genesis on */
+/**
+ * Builds a Polygon config in which all forks are active from genesis.
+ *
+ * @param bor overrides for `config.bor`
+ */
 export function borConfig(chainId: number, bor: object = {}): Record<string, unknown> {
   return {
     chainId,

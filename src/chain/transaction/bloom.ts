@@ -1,4 +1,7 @@
-/** The 2,048-bit filter of a block's logs (Yellow Paper §4.3.1): three bits for each address and topic. */
+/**
+ * The logs bloom (Yellow Paper §4.3.1): a 2,048-bit filter with three bits set for each log address and
+ * topic.
+ */
 import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes } from '#lib/bytes.ts'
 import type { Log } from './receipt.ts'
@@ -8,13 +11,18 @@ export const BLOOM_BYTES = 256
 /** keccak-256, possibly with a cache. */
 type Hash = (value: Uint8Array) => Uint8Array
 
+/** Computes the 256-byte bloom of a list of logs. */
 export function logsBloom(logs: readonly Log[], hash: Hash = keccak256): Uint8Array {
   const bloom = new Uint8Array(BLOOM_BYTES)
   addLogs(bloom, logs, hash)
   return bloom
 }
 
-/** @param also a second bloom, which gets the same bits */
+/**
+ * Sets the bits for the logs' addresses and topics in `bloom`.
+ *
+ * @param also a second bloom in which to set the same bits
+ */
 export function addLogs(bloom: Uint8Array, logs: readonly Log[], hash: Hash, also = bloom): void {
   const add = (byte: number, bit: number): boolean => {
     bloom[byte] = (bloom[byte] as number) | bit
@@ -27,7 +35,7 @@ export function addLogs(bloom: Uint8Array, logs: readonly Log[], hash: Hash, als
   }
 }
 
-/** False: no log of the block has the value as its address or as a topic. True: a log may have it. */
+/** Tests a bloom for a log address or topic. False positives are possible; false negatives are not. */
 export function bloomMayContain(bloom: Uint8Array, value: Uint8Array): boolean {
   return forBits(keccak256(value), (byte, bit) => ((bloom[byte] as number) & bit) !== 0)
 }
@@ -35,8 +43,8 @@ export function bloomMayContain(bloom: Uint8Array, value: Uint8Array): boolean {
 const REMEMBERED = 1_024
 
 /**
- * keccak-256 with a cache of recent values, because half of the addresses and topics in a block's logs occur
- * many times.
+ * Creates a keccak-256 function that caches recent inputs, because half of the addresses and topics in a
+ * block's logs occur many times.
  */
 export function rememberingHash(): Hash {
   const known = new Map<number, { readonly value: Uint8Array; readonly hash: Uint8Array }>()

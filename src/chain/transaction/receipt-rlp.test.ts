@@ -32,11 +32,11 @@ const receipt: fc.Arbitrary<Receipt> = record({
   logs: fc.array(log, { maxLength: 4 }),
 })
 
-test('decoding the consensus form of a receipt returns the same receipt', () => {
+test('receipts round-trip through their consensus encoding', () => {
   fc.assert(fc.property(receipt, (made) => assert.deepEqual(decodeReceipt(encodeReceipt(made)), made)))
 })
 
-test('the root and bloom of a block equal those computed from each receipt separately', () => {
+test('receiptsRootAndBloom matches encoding each receipt separately', () => {
   fc.assert(
     fc.property(fc.array(receipt, { maxLength: 6 }), (receipts) => {
       const { root, bloom } = commitToReceipts(receipts)
@@ -47,7 +47,7 @@ test('the root and bloom of a block equal those computed from each receipt separ
   )
 })
 
-test('bytes that cannot be a receipt are refused', () => {
+test('decodeReceipt rejects malformed receipts', () => {
   const address = new Uint8Array(20)
   const list = decodeRlp(
     encodeReceipt({ type: 0, outcome: { status: 1 }, cumulativeGasUsed: 21_000n, logs: [] }),
@@ -79,7 +79,7 @@ test('bytes that cannot be a receipt are refused', () => {
 
 const logOf = (address: Uint8Array) => ({ address, topics: [], data: new Uint8Array(0) })
 
-test('a bloom always contains an added value, and has three bits for it', () => {
+test('a bloom contains every added value and sets three bits for it', () => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 32 }), { minLength: 1, maxLength: 20 }), (values) => {
       const bloom = new Uint8Array(256)
@@ -93,14 +93,14 @@ test('a bloom always contains an added value, and has three bits for it', () => 
   )
 })
 
-test('a known bloom of a hundred texts has its known hash', () => {
+test('the bloom of 100 fixed strings has the known hash', () => {
   const bloom = logsBloom(
     Array.from({ length: 100 }, (_, i) => logOf(utf8(`xxxxxxxxxx data ${i} yyyyyyyyyyyyyy`))),
   )
   assert.equal(toHex(keccak256(bloom)), '0xc8d3ca65cdb4874300a9e39475508f23ed6da09fdbc487f89a2dcf50b09eb263')
 })
 
-test('a cached hash equals the real hash after any earlier calls', () => {
+test('cachingKeccak matches keccak256 after any sequence of calls', () => {
   const near = fc.tuple(fc.nat(3), fc.nat(1)).map(([a, b]) => Uint8Array.of(a, b, 7, 7))
   fc.assert(
     fc.property(fc.array(fc.oneof(near, fc.uint8Array({ maxLength: 3 }))), (values) => {

@@ -1,4 +1,7 @@
-/** Receipts in their consensus form: type ‖ rlp([status or root, cumulative gas, bloom, logs]). */
+/**
+ * Encodes and decodes receipts in their consensus form: type ‖ rlp([status or root, cumulative gas, bloom,
+ * logs]).
+ */
 import { shortLived } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { BLOOM_BYTES, logsBloom } from './bloom.ts'
@@ -11,6 +14,7 @@ import { systemTypeOf } from './system-types.ts'
 /** LOG4. */
 const TOPICS_MAX = 4
 
+/** Encodes a receipt in its consensus form, computing its bloom from the logs. */
 export function encodeReceipt(receipt: Receipt): Uint8Array {
   return shortLivedReceipt(receipt, logsBloom(receipt.logs)).slice()
 }
@@ -29,8 +33,9 @@ export function shortLivedReceipt(receipt: Receipt, bloom: Uint8Array): Uint8Arr
 }
 
 /**
- * Reads a receipt and ignores its bloom, which follows from the logs. `commitToReceipts` computes it again to
- * check the receipts root.
+ * Decodes a receipt from its consensus form. The bloom is dropped, because it follows from the logs;
+ * `receiptsRootAndBloom` recomputes it to check the receipts root.
+ *
  * @throws Fault chain/rlp, chain/malformed
  */
 export function decodeReceipt(bytes: Uint8Array): Receipt {
@@ -38,7 +43,7 @@ export function decodeReceipt(bytes: Uint8Array): Receipt {
   const list = rlpList(decodeRlp(payload), 'a receipt')
   const fieldsMax = 4 + (systemTypeOf(type)?.receiptExtra.length ?? 0)
   if (list.length < 4 || list.length > fieldsMax)
-    throw new Fault('chain/malformed', `a receipt has ${fieldsMax} fields, not ${list.length}`)
+    throw new Fault('chain/malformed', `receipt must have ${fieldsMax} fields, got ${list.length}`)
   rlpFixed(list[2], BLOOM_BYTES, 'logsBloom')
   const receipt = {
     type,
@@ -54,7 +59,7 @@ export function decodeReceipt(bytes: Uint8Array): Receipt {
 function decodeOutcome(bytes: Uint8Array): Receipt['outcome'] {
   if (bytes.length === 32) return { stateRoot: bytes }
   const status = rlpBigint(bytes, 'status', 1)
-  if (status > 1n) throw new Fault('chain/malformed', `a receipt's status is 0 or 1, not ${status}`)
+  if (status > 1n) throw new Fault('chain/malformed', `receipt status must be 0 or 1, got ${status}`)
   return { status: status === 1n ? 1 : 0 }
 }
 
@@ -62,7 +67,7 @@ function decodeLog(item: RlpItem): Log {
   const [address, topics, data, ...rest] = rlpList(item, 'a log')
   const words = rlpList(topics, 'topics')
   if (rest.length > 0 || words.length > TOPICS_MAX)
-    throw new Fault('chain/malformed', `a log has 3 fields and at most ${TOPICS_MAX} topics`)
+    throw new Fault('chain/malformed', `log must have 3 fields and at most ${TOPICS_MAX} topics`)
   return {
     address: rlpFixed(address, 20, 'address'),
     topics: words.map((topic) => rlpFixed(topic, 32, 'a topic')),

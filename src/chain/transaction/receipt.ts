@@ -15,6 +15,6 @@ export interface Receipt {
   /** Gas used in the block up to and including this transaction. */
   readonly cumulativeGasUsed: bigint
   readonly logs: readonly Log[]
-  /** Integers of 64 bits after the logs, as `SystemType.receiptExtra` names them. Never empty. */
+  /** Chain-specific 64-bit integers after the logs, named by `SystemType.receiptExtra`. Never empty. */
   readonly extra?: readonly bigint[]
 }

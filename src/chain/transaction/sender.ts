@@ -1,4 +1,7 @@
-/** The sender of a transaction, and the address of a created contract (Yellow Paper §7, appendix F). */
+/**
+ * Derives addresses: transaction senders, EIP-7702 authorities and created contracts (Yellow Paper §7,
+ * appendix F).
+ */
 import { concatBytes } from '#lib/bytes.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { recoverAddress } from '#wasm/recover.ts'
@@ -14,14 +17,21 @@ import { signingHash, yParityOf } from './transaction-rlp.ts'
  */
 const S_MAX = 0x7fffffffffffffffffffffffffffffff5d576e7357a4501ddfe92f46681b20a0n
 
-/** Undefined where the signature is invalid under the rules of `fork`. */
+/**
+ * Recovers the sender from a transaction's signature. A system transaction carries its sender explicitly.
+ *
+ * @returns undefined if the signature is invalid under the rules of `fork`
+ */
 export function recoverSender(transaction: Transaction, fork: Fork = 'homestead'): Address | undefined {
   if (isSystem(transaction)) return transaction.from
   if (transaction.s > S_MAX && fork !== 'frontier') return undefined
   return recoverAddress(signingHash(transaction), yParityOf(transaction), transaction.r, transaction.s)
 }
 
-/** The account whose code an authorization sets (EIP-7702); undefined where the signature is invalid. */
+/**
+ * Recovers the account that signed an authorization (EIP-7702), or returns undefined if the signature is
+ * invalid.
+ */
 export function recoverAuthority({
   chainId,
   address,
@@ -37,7 +47,7 @@ export function recoverAuthority({
 /** The first byte of a signed authorization, so that it cannot be mistaken for a transaction. */
 const AUTHORIZATION = 0x05
 
-/** The address of the contract that `creator` creates with `nonce`. */
+/** Computes the address of the contract that `creator` deploys with CREATE at `nonce`. */
 export function createdAddress(creator: Address, nonce: bigint): Address {
   return keccak256(encodeRlp([creator, rlpOf(nonce)])).subarray(12)
 }

@@ -1,31 +1,42 @@
 /**
- * A transaction type that a chain has added for its protocol, with its receipt. No two rule sets use the same
- * number. So frames and stores are read without the chain's rules, and only execution refuses a foreign type.
+ * The interface for chain-specific system transaction types, such as OP stack deposits, and their receipts.
+ * Type numbers are unique across rule sets, so frames and stores can be decoded without the chain's rules.
+ * Only execution rejects another chain's type.
  */
 import type { Block } from '#chain/block/frame.ts'
 import type { JsonObject } from '#chain/codec/json-fields.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { SystemTransaction } from './transaction.ts'
 
-/** Members of a JSON-RPC object. A bigint is written as a quantity. */
+/** Fields of a JSON-RPC object. A bigint is encoded as a quantity. */
 export type RpcFields = Readonly<Record<string, bigint | string | boolean>>
 
 export interface SystemType {
   readonly type: SystemTransaction['type']
-  /** @param raw canonical bytes @throws Fault chain/malformed, chain/rlp */
+  /**
+   * Decodes the transaction's canonical bytes.
+   *
+   * @throws Fault chain/malformed, chain/rlp
+   */
   decode(raw: Uint8Array): Pick<SystemTransaction, 'from' | 'to' | 'gasLimit' | 'value' | 'data'>
-  /** The canonical bytes. Absent where JSON-RPC does not show all of them. @throws Fault chain/malformed */
+  /**
+   * Rebuilds the canonical bytes from JSON. Absent if the JSON-RPC form is incomplete.
+   *
+   * @throws Fault chain/malformed
+   */
   fromJson?(json: JsonObject): Uint8Array
   /** The JSON-RPC fields that Ethereum's transactions lack. */
   rpcFields?(raw: Uint8Array, extra: readonly bigint[]): RpcFields
-  /** A tracer cannot watch it, because it stands for many calls. */
+  /** The transaction cannot be traced, because it represents several calls. */
   readonly isUntraced?: true
   /** JSON-RPC names of the integers that its receipt may have after the logs, in their order. */
   readonly receiptExtra: readonly string[]
-  /** False where the receipts root leaves those integers out. */
+  /** Returns whether the receipts root covers those integers. */
   isInRoot?(extra: readonly bigint[]): boolean
-  /** The nonce that the transaction ran with, where its receipt has it. */
+  /** Returns the nonce that the transaction ran with, if its receipt records it. */
   nonceIn?(extra: readonly bigint[]): bigint | undefined
-  /** Header fields that have another meaning in a block that begins with this type, with their right values. */
+  /**
+   * Returns the correct values of header fields whose meaning changes in a block that starts with this type.
+   */
   commitments?(block: Block): Pick<Header, 'withdrawalsRoot' | 'blobGasUsed'>
 }

@@ -1,16 +1,23 @@
-/** The transaction types of all rule sets beside Ethereum's. */
+/** The registry of system transaction types that non-Ethereum chains add. */
 import { STATE_SYNC } from '#chain/bor/state-sync.ts'
 import { DEPOSIT } from '#chain/op-stack/deposit.ts'
 import type { Receipt } from './receipt.ts'
 import type { SystemType } from './system-type.ts'
 import type { Transaction } from './transaction.ts'
 
-/** @param type a type, or the first byte of a transaction */
+/**
+ * Looks up a system transaction type, or returns undefined for any other type.
+ *
+ * @param type a type number, or the first byte of an encoded transaction
+ */
 export function systemTypeOf(type: number): SystemType | undefined {
   return type === DEPOSIT.type ? DEPOSIT : type === STATE_SYNC.type ? STATE_SYNC : undefined
 }
 
-/** The nonce that JSON-RPC shows, and from which the address of a created contract follows. */
+/**
+ * Returns the nonce that JSON-RPC reports and that determines a created contract's address. For an OP stack
+ * deposit it comes from the receipt.
+ */
 export function effectiveNonce({ type, nonce }: Transaction, extra: Receipt['extra']): bigint {
   return (extra && systemTypeOf(type)?.nonceIn?.(extra)) ?? nonce
 }

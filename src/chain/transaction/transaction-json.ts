@@ -1,6 +1,6 @@
 /**
- * Reads a transaction from the JSON of a block. The transaction is encoded again and accepted only if the
- * bytes have its hash. For one without a signature only the block's root of transactions can tell.
+ * Decodes a transaction from a JSON-RPC block. The transaction is re-encoded and accepted only if the bytes
+ * match its hash. An unsigned transaction can be verified only by the block's transactions root.
  */
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -18,24 +18,28 @@ import { systemTypeOf } from './system-types.ts'
 import { type AccessListItem, type Authorization, isSystem, type Transaction } from './transaction.ts'
 import { assertKnownType, decodeTransaction, encodeTransaction, type Unencoded } from './transaction-rlp.ts'
 
-/** @throws Fault chain/malformed, chain/unknown-transaction-type, chain/transaction-mismatch */
+/**
+ * Decodes a JSON-RPC transaction and verifies its hash.
+ *
+ * @throws Fault chain/malformed, chain/unknown-transaction-type, chain/transaction-mismatch
+ */
 export function transactionFromJson(value: unknown): Transaction {
   return transactionFromEither(value, undefined)
 }
 
-/** The same, but from the canonical bytes `raw` where they are given. */
+/** Works like {@link transactionFromJson}, but decodes the canonical bytes `raw` if they are given. */
 export function transactionFromEither(value: unknown, raw: Uint8Array | undefined): Transaction {
   const json = jsonObject(value, 'a transaction')
   const type = json['type'] === undefined ? 0 : jsonNumber(json['type'], 'type')
   const transaction = decodeTransaction(raw ?? bytesOf(type, json))
   const computed = toHex(transaction.hash)
   const claimed = jsonHash(json['hash'], 'hash')
-  // anvil gives a hash of its own to a transaction that it has sent for an account without its key.
+  // anvil assigns its own hash to a transaction from an impersonated account.
   const isUnsigned = !isSystem(transaction) && transaction.r === 0n && transaction.s === 0n
   if (computed !== claimed && !isUnsigned) {
     throw new Fault(
       'chain/transaction-mismatch',
-      `a transaction of type ${type} hashes to ${computed}, not to ${claimed} as its client says`,
+      `transaction of type ${type} hashes to ${computed}, but the execution client reports ${claimed}`,
       { claimed, computed, type },
     )
   }
@@ -53,7 +57,7 @@ function fieldsOf(type: number, json: JsonObject): object {
   const bigint = (name: string): bigint => jsonBigint(json[name], name)
   const to = json['to'] === null || json['to'] === undefined ? undefined : jsonFixed(json['to'], 20, 'to')
   const said = type === 0 || json['v'] !== undefined ? bigint('v') : bigint('yParity')
-  // hardhat gives 27 or 28 for an impersonated sender. The hash check verifies the conversion to a parity.
+  // hardhat returns 27 or 28 for an impersonated sender. The hash check verifies the conversion to a parity.
   const v = type > 0 && said >= 27n ? said - 27n : said
   const chainId = type === 0 ? (v >= 35n ? (v - 35n) / 2n : undefined) : bigint('chainId')
   return {

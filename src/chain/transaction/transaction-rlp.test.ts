@@ -32,7 +32,7 @@ const code = (run: () => unknown): string | undefined => {
   return 'nothing was thrown'
 }
 
-test('decoding the bytes of any transaction returns the same transaction', () => {
+test('transactions of every type round-trip through their encoding', () => {
   fc.assert(
     fc.property(anyTransaction, (unencoded) => {
       const raw = encodeTransaction(unencoded)
@@ -45,7 +45,7 @@ test('decoding the bytes of any transaction returns the same transaction', () =>
   )
 })
 
-test('the example of EIP-155 has its signing hash and its sender', () => {
+test('signingHash and recoverSender match the EIP-155 example', () => {
   const transaction = decodeTransaction(EIP155)
   assert.equal(transaction.type, 0)
   assert.equal(transaction.chainId, 1n)
@@ -56,7 +56,7 @@ test('the example of EIP-155 has its signing hash and its sender', () => {
   assert.equal(toHex(recoverSender(transaction) ?? assert.fail('a sender')), SENDER)
 })
 
-test('the form of a signature with the higher s is valid only under the rules of Frontier (EIP-2)', () => {
+test('recoverSender accepts a high s value only under Frontier rules (EIP-2)', () => {
   const transaction = decodeTransaction(EIP155)
   assert.equal(transaction.type, 0)
   const other = { ...transaction, s: ORDER - transaction.s, v: transaction.v ^ 3n }
@@ -66,14 +66,14 @@ test('the form of a signature with the higher s is valid only under the rules of
   assert.equal(toHex(recoverSender(other, 'frontier') ?? assert.fail('a sender')), SENDER)
 })
 
-test('a signature with an r or s of zero or beyond the curve’s order is invalid', () => {
+test('recoverSender rejects an r or s that is zero or beyond the curve order', () => {
   const transaction = decodeTransaction(EIP155)
   for (const wrong of [{ r: 0n }, { s: 0n }, { r: ORDER }, { s: ORDER }]) {
     assert.equal(recoverSender({ ...transaction, ...wrong }, 'frontier'), undefined)
   }
 })
 
-test('a v without a parity is refused', () => {
+test('decodeTransaction rejects a v that encodes no parity', () => {
   const list = decodeRlp(EIP155) as RlpItem[]
   for (const v of [0n, 1n, 26n, 29n, 34n]) {
     assert.equal(
@@ -84,7 +84,7 @@ test('a v without a parity is refused', () => {
   }
 })
 
-test('unknown transaction types are refused by name', () => {
+test('decodeTransaction rejects unknown types and reports the type', () => {
   for (const type of [5, 0x6a, 0x7d]) {
     assert.throws(
       () => decodeTransaction(Uint8Array.of(type, 0xc0)),
@@ -102,7 +102,7 @@ test('unknown transaction types are refused by name', () => {
     )
 })
 
-test('a blob transaction with its sidecar is refused by name', () => {
+test('decodeTransaction rejects a blob transaction with its sidecar', () => {
   const blob: Unencoded = {
     type: 3, chainId: 1n, nonce: 0n, maxPriorityFeePerGas: 1n, maxFeePerGas: 1n, gasLimit: 21_000n, to: new Uint8Array(20), value: 0n,
     data: new Uint8Array(0), accessList: [], maxFeePerBlobGas: 1n, blobVersionedHashes: [], v: 0n, r: 1n, s: 1n,
@@ -112,7 +112,7 @@ test('a blob transaction with its sidecar is refused by name', () => {
   assert.throws(() => decodeTransaction(network), /network form, with a sidecar/)
 })
 
-test('an extra field, a missing field and a field of the wrong length are refused', () => {
+test('decodeTransaction rejects extra, missing and wrongly sized fields', () => {
   const list = decodeRlp(EIP155) as RlpItem[]
   const wrong = {
     'a tenth field': [...list, Uint8Array.of(1)],
@@ -131,7 +131,7 @@ test('an extra field, a missing field and a field of the wrong length are refuse
   }
 })
 
-test('the address of a contract follows from its creator and nonce', () => {
+test('createdAddress derives the address from the creator and nonce', () => {
   const creator = fromHex('0x6ac7ea33f8831ea9dcc53393aaa88b25a785dbf0')
   assert.equal(toHex(createdAddress(creator, 0n)), '0xcd234a471b72ba2f1ccf0a70fcaba648a5eecd8d')
   assert.equal(toHex(createdAddress(creator, 1n)), '0x343c43a37d37dff08ae8c4a11544c718abb4fcf8')

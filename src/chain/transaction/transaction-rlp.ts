@@ -1,4 +1,4 @@
-/** Transactions and their canonical bytes (EIP-2718 and the EIPs of each type). */
+/** Encodes and decodes transactions in their canonical form (EIP-2718 and the EIP of each type). */
 import { keccak256 } from '#wasm/keccak.ts'
 import { shortLived } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -9,12 +9,14 @@ import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-
 import type { AccessListItem, Authorization, SignedTransaction, Transaction } from './transaction.ts'
 import { systemTypeOf } from './system-types.ts'
 
-/** Fields of each type's list. */
+/** Number of RLP fields, by transaction type. */
 const FIELDS: Record<SignedTransaction['type'], number> = { 0: 9, 1: 11, 2: 12, 3: 14, 4: 13 }
 const UNSIGNED = { nonce: 0n, gasPrice: 0n, v: 0n, r: 0n, s: 0n }
 
 /**
- * Reads the canonical bytes. The network form of a blob transaction, with its sidecar, is refused by name.
+ * Decodes a transaction from its canonical bytes and computes its hash. The network form of a blob
+ * transaction, with its sidecar, is rejected with a specific error.
+ *
  * @throws Fault chain/unknown-transaction-type, chain/malformed, chain/rlp
  */
 export function decodeTransaction(raw: Uint8Array): Transaction {
@@ -33,23 +35,31 @@ export function decodeTransaction(raw: Uint8Array): Transaction {
   if (list.length !== FIELDS[type]) {
     throw new Fault(
       'chain/malformed',
-      `a transaction of type ${type} has ${FIELDS[type]} fields, not ${list.length}`,
+      `transaction of type ${type} must have ${FIELDS[type]} fields, got ${list.length}`,
     )
   }
   return { raw, hash: keccak256(raw), ...fieldsOf(type, list) } as Transaction
 }
 
-/** @throws Fault chain/unknown-transaction-type */
+/**
+ * Checks that `type` is one of Ethereum's transaction types.
+ *
+ * @throws Fault chain/unknown-transaction-type
+ */
 export function assertKnownType(type: number): asserts type is SignedTransaction['type'] {
   if (type in FIELDS) return
   throw new Fault(
     'chain/unknown-transaction-type',
-    `unknown transaction type ${type}: no rule set of this release has it`,
+    `unknown transaction type ${type}: this release does not support it`,
     { type },
   )
 }
 
-/** The canonical bytes of a transaction. @param allocate gives that many bytes */
+/**
+ * Encodes a transaction, including its signature, in its canonical form.
+ *
+ * @param allocate returns the output array of the requested length
+ */
 export function encodeTransaction(
   transaction: Unencoded,
   allocate = (length: number): Uint8Array => new Uint8Array(length),
@@ -73,7 +83,7 @@ export function signingHash(transaction: Unencoded): Uint8Array {
   return keccak256(typedRlp(transaction.type, fields, shortLived))
 }
 
-/** 0 or 1. */
+/** Returns the signature's y parity, 0 or 1, converting a legacy or EIP-155 `v` if necessary. */
 export function yParityOf(transaction: Unencoded): number {
   if (transaction.type !== 0) return Number(transaction.v)
   if (transaction.v === 27n || transaction.v === 28n) return Number(transaction.v - 27n)
@@ -125,7 +135,7 @@ function fieldsOf(type: SignedTransaction['type'], list: readonly RlpItem[]): ob
 function checkedV(type: SignedTransaction['type'], v: bigint): bigint {
   const isParity = type === 0 ? v === 27n || v === 28n || v >= 35n : v <= 1n
   if (!isParity)
-    throw new Fault('chain/malformed', `a transaction of type ${type} cannot have a signature with v ${v}`)
+    throw new Fault('chain/malformed', `invalid signature for transaction of type ${type}: v is ${v}`)
   return v
 }
 
@@ -152,7 +162,7 @@ function hashes(item: RlpItem | undefined): Uint8Array[] {
 function decodeAccessList(item: RlpItem | undefined): AccessListItem[] {
   return rlpList(item, 'accessList').map((entry) => {
     const [address, keys, ...rest] = rlpList(entry, 'an access list entry')
-    if (rest.length > 0) throw new Fault('chain/malformed', 'an access list entry has two fields')
+    if (rest.length > 0) throw new Fault('chain/malformed', 'access list entry must have two fields')
     return {
       address: rlpFixed(address, 20, 'an access list address'),
       storageKeys: rlpList(keys, 'storageKeys').map((key) => rlpFixed(key, 32, 'a storage key')),
@@ -167,7 +177,7 @@ function encodeAccessList(list: readonly AccessListItem[]): RlpItem {
 function decodeAuthorizations(item: RlpItem | undefined): Authorization[] {
   return rlpList(item, 'authorizationList').map((entry) => {
     const list = rlpList(entry, 'an authorization')
-    if (list.length !== 6) throw new Fault('chain/malformed', 'an authorization has six fields')
+    if (list.length !== 6) throw new Fault('chain/malformed', 'authorization must have six fields')
     return {
       chainId: rlpBigint(list[0], 'chainId'),
       address: rlpFixed(list[1], 20, 'address'),

@@ -1,4 +1,7 @@
-/** Transactions of types 0 to 4 (EIP-2718, 2930, 1559, 4844, 7702) and of other chains, from their canonical bytes. */
+/**
+ * Decoded transactions: Ethereum's types 0 to 4 (EIP-2718, 2930, 1559, 4844, 7702) and the system
+ * transactions of other chains.
+ */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 
 export interface AccessListItem {
@@ -75,7 +78,10 @@ export type SignedTransaction =
   | BlobTransaction
   | SetCodeTransaction
 
-/** Made by the protocol of another chain (system-type.ts). Its nonce, price and signature are 0. */
+/**
+ * A transaction created by another chain's protocol (`system-type.ts`). Its nonce, gas price and signature
+ * are 0.
+ */
 export interface SystemTransaction extends Common {
   readonly type: 0x7e | 0x7f
   readonly from: Address
@@ -84,6 +90,7 @@ export interface SystemTransaction extends Common {
 }
 export type Transaction = SignedTransaction | SystemTransaction
 
+/** Returns whether a transaction is a chain-specific system transaction rather than a signed one. */
 export function isSystem(transaction: Transaction): transaction is SystemTransaction {
   return transaction.type > 4
 }

@@ -17,7 +17,7 @@ const reference = fc
   )
 const change = fc.tuple(fc.nat(15), fc.option(reference, { nil: undefined, freq: 3 }))
 
-test('a row that is changed in place equals one that is encoded anew', () => {
+test('a BranchRow updated in place equals a freshly encoded row', () => {
   fc.assert(
     fc.property(fc.array(change, { maxLength: 60, size: 'max' }), (changes) => {
       const branch = emptyBranch()

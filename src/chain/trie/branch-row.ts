@@ -1,8 +1,9 @@
 /**
- * The stored row of a branch: `length of its RLP 2 ‖ bits of the children that are leaves 2 ‖ its RLP ‖ for
- * each present child: length 1, rest of the reference`. The row contains the RLP in the form that is hashed.
- * So a changed child of the same length, the usual case, is an overwrite of 32 bytes, and the other children
- * are not touched.
+ * The storage format of a trie branch node. With sizes in bytes, a row is `RLP length 2 ‖ bitmap of leaf
+ * children 2 ‖ RLP ‖ for each present child: length 1, rest of its reference`.
+ *
+ * The row contains the RLP exactly as it is hashed. In the common case, a changed child keeps its length, so
+ * the update overwrites 32 bytes and leaves the other children untouched.
  */
 import { assert } from '#lib/assert.ts'
 import { shortLived } from '#lib/bytes.ts'
@@ -10,7 +11,7 @@ import { type Branch, branchRlp, emptyBranch, isLeaf, type Reference, referenceI
 
 const HEAD_BYTES = 4
 const HASH_BYTES = 32
-/** Room for sixteen embeddings with their prefixes, sixteen extensions of 63 nibbles, and the headers. */
+/** Enough for sixteen embeddings with their prefixes, sixteen extensions of 63 nibbles, and the headers. */
 const ROW_BYTES_MAX = 1_600
 /**
  * RLP prefixes: an empty string, a string of 32 bytes, a list shorter than 56 bytes, and lists with one and
@@ -22,7 +23,10 @@ const LIST = 0xc0
 const LONG_LIST = 0xf8
 const LONGER_LIST = 0xf9
 
-/** The parts of a row after its head: the RLP's prefix, sixteen items, the empty value, and sixteen rests. */
+/**
+ * Indexes of the sections after the row header: the RLP prefix, sixteen items, the empty value and sixteen
+ * reference rests.
+ */
 const PREFIX = 0
 const ITEMS = 1
 const VALUE = 17
@@ -41,7 +45,7 @@ export class BranchRow {
     this.#bytes = shortLived(capacity)
   }
 
-  /** A copy. */
+  /** Copies a stored row into this buffer. */
   load(row: Uint8Array): this {
     const bytes = this.#bytes
     const starts = this.#starts
@@ -54,14 +58,14 @@ export class BranchRow {
     }
     starts[VALUE] = at
     const rlpEnd = HEAD_BYTES + (((bytes[0] as number) << 8) | (bytes[1] as number))
-    assert(at + 1 === rlpEnd && bytes[at] === EMPTY, 'the row of a branch begins with its RLP')
+    assert(at + 1 === rlpEnd && bytes[at] === EMPTY, 'branch row must start with its RLP')
     at = rlpEnd
     for (let i = 0; i < 16; i++) {
       starts[RESTS + i] = at
       if (this.has(i)) at += 1 + (bytes[at] as number)
     }
     starts[END] = at
-    assert(at === row.length, 'the row of a branch is as long as its references')
+    assert(at === row.length, 'branch row length must match its references')
     return this
   }
 
@@ -69,7 +73,7 @@ export class BranchRow {
     return this.#bytes[this.#start(ITEMS + nibble)] !== EMPTY
   }
 
-  /** A copy. */
+  /** Returns a copy of the reference to a child. */
   child(nibble: number): Reference | undefined {
     const bytes = this.#bytes
     const item = this.#start(ITEMS + nibble)
@@ -115,7 +119,7 @@ export class BranchRow {
     return branch
   }
 
-  /** A view. All results in this class are views unless marked as copies. */
+  /** Returns the branch's RLP. Like all results of this class that are not marked as copies, it is a view. */
   rlp(): Uint8Array {
     return this.#bytes.subarray(HEAD_BYTES, this.#start(RESTS))
   }
@@ -132,7 +136,7 @@ export class BranchRow {
     return ((((this.#bytes[2] as number) << 8) | (this.#bytes[3] as number)) & (1 << nibble)) !== 0
   }
 
-  /** Moves the later parts. False where the part has this length already. */
+  /** Resizes a section and shifts the later ones. Returns false if it already has this length. */
   #resize(part: number, length: number): boolean {
     const end = this.#start(part + 1)
     const more = this.#start(part) + length - end
@@ -159,6 +163,7 @@ function itemBytes(prefix: number): number {
   return prefix === EMPTY ? 1 : prefix === HASH ? 1 + HASH_BYTES : prefix - LIST + 1
 }
 
+/** Encodes a branch as a stored row, into a short-lived array. */
 export function encodeBranch(branch: Branch): Uint8Array {
   const rlp = branchRlp(branch)
   let length = HEAD_BYTES + rlp.length
@@ -185,12 +190,12 @@ export function encodeBranch(branch: Branch): Uint8Array {
   return out
 }
 
-/** A view of the branch's RLP. */
+/** Returns a view of the branch's RLP within its row. */
 export function rlpInRow(row: Uint8Array): Uint8Array {
   return row.subarray(HEAD_BYTES, HEAD_BYTES + (((row[0] as number) << 8) | (row[1] as number)))
 }
 
-/** The references are copies. */
+/** Decodes a stored row into the references to its children, which are copies. */
 export function decodeBranch(row: Uint8Array): Branch {
   return new BranchRow(row.length).load(row).toBranch()
 }

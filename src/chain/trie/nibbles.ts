@@ -8,12 +8,13 @@ export function nibbleAt(key: Uint8Array, index: number): number {
   return index & 1 ? byte & 15 : byte >> 4
 }
 
+/** Overwrites the nibble at `index` of a packed key. */
 export function setNibble(key: Uint8Array, index: number, nibble: number): void {
   const byte = key[index >> 1] as number
   key[index >> 1] = index & 1 ? (byte & 0xf0) | nibble : (byte & 15) | (nibble << 4)
 }
 
-/** One nibble per byte. */
+/** Unpacks the nibbles of a key from `from` up to, but excluding, `to` into one nibble per byte. */
 export function nibblesOf(key: Uint8Array, from = 0, to = 2 * key.length): Uint8Array {
   const out = new Uint8Array(to - from)
   for (let i = from; i < to; i++) out[i - from] = nibbleAt(key, i)
@@ -28,7 +29,11 @@ export function sharedNibbles(a: Uint8Array, b: Uint8Array, from: number): numbe
   return (a[i] as number) >> 4 === (b[i] as number) >> 4 ? 2 * i + 1 : 2 * i
 }
 
-/** @param nibbles one per byte, of which those before `from` are left out */
+/**
+ * Encodes a path in hex-prefix (compact) form.
+ *
+ * @param nibbles one per byte; those before `from` are skipped
+ */
 export function hexPrefix(nibbles: Uint8Array, isLeaf: boolean, from = 0): Uint8Array {
   const odd = (nibbles.length - from) % 2
   const out = new Uint8Array(1 + ((nibbles.length - from) >> 1))

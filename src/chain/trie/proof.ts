@@ -1,6 +1,6 @@
 /**
- * Merkle proofs: the nodes on a key's path from the root, as many as prove the key or its absence
- * (eth_getProof, EIP-1186).
+ * Builds Merkle proofs for `eth_getProof` (EIP-1186): the nodes on a key's path from the root, which prove
+ * its value or its absence.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
@@ -19,7 +19,7 @@ import {
 
 /** One trie at one block. */
 export interface TrieAt {
-  /** A copy. */
+  /** Returns a copy of the root's reference, or undefined for an empty trie. */
   root(): Reference | undefined
   /** The branch at the first `depth` nibbles of `path`. It must exist. */
   branch(path: Uint8Array, depth: number): Branch
@@ -28,8 +28,10 @@ export interface TrieAt {
 }
 
 /**
- * The RLP of each node. As in geth, a node shorter than 32 bytes is part of its parent and not listed.
- * @param key hashed, 32 bytes
+ * Builds the proof for a key and returns the RLP of each node, root first. As in geth, a node shorter than 32
+ * bytes is embedded in its parent and not listed.
+ *
+ * @param key the hashed key, 32 bytes
  */
 export function prove(trie: TrieAt, key: Uint8Array): Uint8Array[] {
   const nodes: Uint8Array[] = []
@@ -51,7 +53,7 @@ export function prove(trie: TrieAt, key: Uint8Array): Uint8Array[] {
     if (extension.length > 0) add(extensionRlp(extension, embed(rlp)))
     if (!follows) return nodes
     add(rlp)
-    assert(at < 2 * key.length, 'a branch lies above the end of the keys')
+    assert(at < 2 * key.length, 'branch depth must be less than the key length')
     reference = branch[nibbleAt(key, at)]
     depth = at + 1
   }

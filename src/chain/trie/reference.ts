@@ -1,8 +1,11 @@
 /**
- * The reference of a branch to a child. The reference of a leaf contains the leaf's own key (an address or a
- * slot, not its hash). So a leaf needs no row, because its value is in the flat state. An extension and the
- * branch below it share one reference: it contains the extension's nibbles, and the row is stored at the
- * branch's path. As bytes: `kind and length of the embedding 1 ‖ length of the rest 1 ‖ embedding ‖ rest`.
+ * Child references of the stored trie, and the RLP encoding of its nodes. With sizes in bytes, a reference is
+ * `kind and embedding length 1 ‖ rest length 1 ‖ embedding ‖ rest`. The embedding is the child as it appears
+ * in its parent's RLP.
+ *
+ * For a leaf, the rest is its unhashed key (an address or slot). A leaf needs no row, because its value is in
+ * the flat state. An extension shares one reference with the branch below it: the rest is the extension's
+ * nibbles, and the row is stored at the branch's path.
  */
 import { keccak256, transientKeccak256 } from '#wasm/keccak.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
@@ -28,6 +31,7 @@ const ODD_LEAF = 0x30
 /** Up to this value length, the length of the whole leaf fits in one byte, whatever its path. */
 const SMALL_VALUE_BYTES_MAX = 200
 
+/** Returns whether a reference points to a leaf rather than a branch. */
 export function isLeaf(reference: Reference): boolean {
   return ((reference[0] as number) & LEAF) !== 0
 }
@@ -40,25 +44,32 @@ export function embeddingOf(reference: Reference): Uint8Array {
   return reference.slice(HEAD_BYTES, HEAD_BYTES + ((reference[0] as number) & LENGTH))
 }
 
-/** A leaf's own key before hashing. */
+/** Returns the unhashed key (address or slot) in a leaf's reference. */
 export function leafKeyOf(reference: Reference): Uint8Array {
   return restOf(reference)
 }
 
-/** The nibbles (one per byte) between the parent and the branch. */
+/** Returns the extension's nibbles in a branch's reference, one per byte. Empty if there is no extension. */
 export function extensionOf(reference: Reference): Uint8Array {
   return restOf(reference)
 }
 
 /**
- * @param plain the key before hashing
+ * Builds the reference to a leaf.
+ *
+ * @param plain the unhashed key
  * @param rlp the leaf's RLP
  */
 export function leafReference(plain: Uint8Array, rlp: Uint8Array): Reference {
   return referenceOf(true, transientEmbedding(rlp), plain)
 }
 
-/** @param branch the embedding of the branch without its extension */
+/**
+ * Builds the reference to a branch, with an optional extension above it.
+ *
+ * @param branch the embedding of the branch itself
+ * @param extension one nibble per byte; empty for none
+ */
 export function branchReference(branch: Uint8Array, extension: Uint8Array): Reference {
   const embedding = extension.length === 0 ? branch : transientEmbedding(extensionRlp(extension, branch))
   return referenceOf(false, embedding, extension)
@@ -89,7 +100,7 @@ export function referenceIn(
   return out
 }
 
-/** The length of the reference at `at`. */
+/** Returns the length in bytes of the reference at offset `at`. */
 export function referenceBytes(bytes: Uint8Array, at: number): number {
   return HEAD_BYTES + ((bytes[at] as number) & LENGTH) + (bytes[at + 1] as number)
 }
@@ -99,16 +110,22 @@ function restOf(reference: Reference): Uint8Array {
   return copyOf(reference, HEAD_BYTES + ((reference[0] as number) & LENGTH), reference[1] as number)
 }
 
+/**
+ * Returns a node as its parent contains it: the RLP itself if it is shorter than 32 bytes, otherwise its
+ * hash.
+ */
 export function embed(rlp: Uint8Array): Uint8Array {
   return rlp.length < HASH_BYTES ? rlp : keccak256(rlp)
 }
 
-/** The same, valid until the next hash. */
+/** Works like {@link embed}, but the result is valid only until the next hash is computed. */
 export function transientEmbedding(rlp: Uint8Array): Uint8Array {
   return rlp.length < HASH_BYTES ? rlp : transientKeccak256(rlp)
 }
 
 /**
+ * Encodes a leaf node as RLP.
+ *
  * @param key the hashed key
  * @param depth the number of its nibbles above the leaf
  */
@@ -153,10 +170,12 @@ export type Branch = (Reference | undefined)[]
 
 const NO_CHILDREN: Readonly<Branch> = Array.from({ length: 16 }, () => undefined)
 
+/** Creates a branch without children. */
 export function emptyBranch(): Branch {
   return NO_CHILDREN.slice()
 }
 
+/** Encodes a branch node as RLP, into a short-lived array. */
 export function branchRlp(branch: Branch): Uint8Array {
   let length = 1
   for (const child of branch) {

@@ -1,7 +1,7 @@
 /**
- * Computes the root of a trie of hashed keys from its leaves in ascending order (Yellow Paper appendix D). It
- * holds only the branches above the last leaf, so a trie of any size takes the same memory. `trie-root.ts` is
- * its slow twin.
+ * A streaming trie hasher, like geth's StackTrie (Yellow Paper appendix D). It keeps only the branches above
+ * the latest leaf, so memory use does not depend on the size of the trie. `trie-root.ts` is the simpler,
+ * slower equivalent.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
@@ -10,7 +10,7 @@ import { nibbleAt, sharedNibbles } from './nibbles.ts'
 import { EMPTY_TRIE_ROOT } from './trie-root.ts'
 
 export const KEY_NIBBLES = 64
-/** More than any account's leaf has. */
+/** Larger than any account leaf. */
 export const LEAF_BYTES_MAX = 128
 
 const HASH_BYTES = 32
@@ -19,6 +19,10 @@ const LIST_PREFIX_BYTES = 3
 const NODE_BYTES_MAX = LIST_PREFIX_BYTES + BRANCH_ITEMS * (1 + HASH_BYTES)
 const ABOVE_ROOT = -1
 
+/**
+ * Computes the root of a trie from leaves and subtrees that are added in ascending order of their hashed
+ * keys.
+ */
 export class RootBuilder {
   /** The unfinished branches above the last item, from the root down. */
   readonly #open: Node[] = []
@@ -29,9 +33,12 @@ export class RootBuilder {
   #content: Uint8Array = new Uint8Array(0)
   #isLeaf = false
 
-  /** The builder reads `key` (32 bytes) and `value` until the next item is added. */
+  /** Adds a leaf. `key` (32 bytes) and `value` must stay unmodified until the next item is added. */
   leaf(key: Uint8Array, value: Uint8Array): void {
-    assert(value.length > 0 && value.length <= LEAF_BYTES_MAX, 'a leaf has the size of an account or a slot')
+    assert(
+      value.length > 0 && value.length <= LEAF_BYTES_MAX,
+      'leaf value must have the size of an account or a slot',
+    )
     this.subtree(key, KEY_NIBBLES, value)
     this.#isLeaf = true
   }
@@ -44,8 +51,8 @@ export class RootBuilder {
     const last = this.#key
     if (last !== undefined) {
       const fork = sharedNibbles(last, path, 0)
-      assert(fork < Math.min(nibbles, this.#nibbles), 'no item of a trie is inside another')
-      assert(nibbleAt(last, fork) < nibbleAt(path, fork), 'the items of a trie ascend')
+      assert(fork < Math.min(nibbles, this.#nibbles), 'trie items must not overlap')
+      assert(nibbleAt(last, fork) < nibbleAt(path, fork), 'trie items must be added in ascending order')
       this.#finishBelow(last, fork)
     }
     this.#key = path
@@ -54,7 +61,7 @@ export class RootBuilder {
     this.#isLeaf = false
   }
 
-  /** 32 bytes. The builder is empty afterwards. */
+  /** Returns the 32-byte root hash and resets the builder. */
   root(): Uint8Array {
     if (this.#key === undefined) return fromHex(EMPTY_TRIE_ROOT)
     const top = this.#finishBelow(this.#key, ABOVE_ROOT)
@@ -127,7 +134,7 @@ class Node {
     for (; this.#items < items; this.#items++) this.#byte(0x80)
   }
 
-  /** The reference of the node. */
+  /** Completes the node, resets the buffer and returns the node's reference. */
   finish(): Uint8Array {
     const bytes = this.#bytes
     const length = this.#end - LIST_PREFIX_BYTES

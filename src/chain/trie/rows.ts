@@ -1,12 +1,12 @@
 /**
- * Stores tries as rows, by path. Each branch has a row under its path, and the root's reference has a row of
- * its own. Leaves and extensions have no rows (`reference.ts`). So the rows depend only on the state, not on
- * its history, and undoing a block only restores references. All tries of a state share the rows: the
- * accounts' trie and one trie for each account with storage.
+ * The path-based storage layout of tries. Each branch is a row keyed by its path, and the root's reference
+ * has its own row. Leaves and extensions have no rows (`reference.ts`). The rows therefore depend only on the
+ * state, not on its history, and undoing a block only restores references. The account trie and all storage
+ * tries share one key space.
  *
- * Keys are `owner ‖ nibbles, one per byte ‖ kind 1`. The kind is larger than any nibble, so a branch comes
- * directly after all rows below it. In a sorted store, the rows that one leaf changes are therefore close
- * together, and a walk over a trie reads its rows in order.
+ * Keys are `owner ‖ nibbles, one per byte ‖ kind (1 byte)`. The kind is larger than any nibble, so a branch
+ * sorts directly after all rows below it. The rows that one leaf changes are thus close together in a sorted
+ * store, and a trie traversal reads its rows in order.
  */
 import { toHex } from '#lib/bytes.ts'
 import { addressKey } from '#chain/codec/map-key.ts'
@@ -14,7 +14,7 @@ import { nibbleAt } from './nibbles.ts'
 import type { Reference } from './reference.ts'
 
 export interface TrieReader {
-  /** Valid until the next call. */
+  /** Returns a row, which is valid until the next call. */
   get(key: Uint8Array): Uint8Array | undefined
 }
 
@@ -22,7 +22,7 @@ export interface TrieRows extends TrieReader {
   /** The row is valid during the call only. */
   put(key: Uint8Array, row: Uint8Array): void
   remove(key: Uint8Array): void
-  /** Removes a whole trie, where its rows need not be visited. */
+  /** Removes an entire trie, if the store can do so without visiting its rows. */
   drop?(owner: Owner): void
   /**
    * Called before a row changes, once for each row of an update, in ascending order of keys. For a branch,
@@ -45,6 +45,7 @@ const STORAGE_OWNER_BYTES = 21
 const BRANCH = 0x10
 const ROOT = 0x11
 
+/** Returns the key prefix of an account's storage trie. */
 export function storageOwner(address: Uint8Array): Owner {
   const owner = new Uint8Array(STORAGE_OWNER_BYTES)
   owner[0] = STORAGE
@@ -52,15 +53,18 @@ export function storageOwner(address: Uint8Array): Owner {
   return owner
 }
 
-/** Names the trie of a row's key, or of an owner, as a key of a map. */
+/** Returns a map key that identifies the trie to which a row key or owner belongs. */
 export function ownerKey(key: Uint8Array): string {
   return key[0] === STORAGE ? addressKey(key, 1) : ''
 }
 
-/** With a leading 1, so many nibbles fit in a small integer of V8. */
+/** The most nibbles that fit in a V8 small integer after a leading 1. */
 const NUMBERED_NIBBLES_MAX = 7
 
-/** Names a row within its trie, as a key of a map. Nearly all paths are short enough for a number, which is cheapest. */
+/**
+ * Returns a map key that identifies a row within its trie. Nearly all paths are short enough for a number,
+ * which is cheapest.
+ */
 export function pathOf(key: Uint8Array): number | string {
   if (isRootKey(key)) return 0
   const end = key.length - 1
@@ -71,7 +75,7 @@ export function pathOf(key: Uint8Array): number | string {
   return path
 }
 
-/** The key of the root's reference. */
+/** Returns the key of the row that holds a trie's root reference. */
 export function rootKey(owner: Owner): Uint8Array {
   const key = new Uint8Array(owner.length + 1)
   key.set(owner)
@@ -79,11 +83,12 @@ export function rootKey(owner: Owner): Uint8Array {
   return key
 }
 
+/** Returns whether a row key is that of a root reference. */
 export function isRootKey(key: Uint8Array): boolean {
   return key[key.length - 1] === ROOT
 }
 
-/** The key of the branch at the first `nibbles` nibbles of `path` (packed). */
+/** Returns the row key of the branch at the first `nibbles` nibbles of the packed `path`. */
 export function branchKey(owner: Owner, path: Uint8Array, nibbles: number): Uint8Array {
   const from = owner.length
   const key = new Uint8Array(from + nibbles + 1)
@@ -95,8 +100,8 @@ export function branchKey(owner: Owner, path: Uint8Array, nibbles: number): Uint
 }
 
 /**
- * The key of a single reference: child `nibble` of the branch with this key, or the only reference of a
- * root's row.
+ * Returns the key that identifies a single reference: child `nibble` of the branch row `key`, or the only
+ * reference of a root row.
  */
 export function positionOf(key: Uint8Array, nibble: number): Uint8Array {
   if (isRootKey(key)) return key

@@ -7,7 +7,7 @@ import { bigintTo, concatBytes, trimZeros } from '#lib/bytes.ts'
 import { ACCOUNTS, branchKey, rootKey, storageOwner } from './rows.ts'
 import { accountLeaf, NO_ROWS, slotLeaf, stagedRows } from './state-trie.ts'
 
-test('staged rows keep every trie, path and depth apart, also beyond the paths that are numbers', () => {
+test('stagedRows keeps tries, paths and depths distinct, including paths too long for numeric keys', () => {
   const owners = [ACCOUNTS, storageOwner(new Uint8Array(20)), storageOwner(new Uint8Array(20).fill(1, 19))]
   const keys = owners.flatMap((owner) => [rootKey(owner), branchKey(owner, new Uint8Array(32), 0)])
   for (let depth = 1; depth < 64; depth++)
@@ -19,7 +19,7 @@ test('staged rows keep every trie, path and depth apart, also beyond the paths t
   for (const [i, key] of keys.entries()) assert.deepEqual(rows.get(key), rowAt(i))
 })
 
-test('a trie that is dropped right after a write has no rows, not even those of the base', () => {
+test('stagedRows hides both staged and base rows of a dropped trie', () => {
   const rows = stagedRows({ get: () => Uint8Array.of(1) })
   const owner = storageOwner(new Uint8Array(20))
   rows.put(rootKey(owner), Uint8Array.of(2))
@@ -28,7 +28,7 @@ test('a trie that is dropped right after a write has no rows, not even those of 
   assert.deepEqual(rows.get(rootKey(ACCOUNTS)), Uint8Array.of(1))
 })
 
-test('staged rows hide earlier ones, which hide those of the base, also where they are removed', () => {
+test('staged writes and deletions shadow earlier layers and the base', () => {
   const base = { get: () => Uint8Array.of(1) }
   const [kept, dropped] = [storageOwner(new Uint8Array(20)), storageOwner(new Uint8Array(20).fill(1))]
   const keysOf = (owner: Uint8Array) =>
@@ -62,7 +62,7 @@ const quantity = (bytes: number) =>
     )
     .map((value) => bigintTo(value, bytes))
 
-test('the leaves of accounts and slots are what the general encoder gives', () => {
+test('accountLeaf and slotLeaf match the generic RLP encoder', () => {
   fc.assert(
     fc.property(quantity(8), quantity(32), quantity(32), quantity(32), (nonce, word, root, codeHash) => {
       const account = (_: Uint8Array, out: Uint8Array): Lookup => {

@@ -1,6 +1,6 @@
 /**
- * Applies a block's delta to the tries of a state: first to the storage tries of the changed accounts, then
- * to the accounts' trie.
+ * Applies a block's delta to the state trie: first to the storage tries of the changed accounts, then to the
+ * account trie.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import type { Address } from '#chain/block/block-ref.ts'
@@ -14,9 +14,10 @@ import { ACCOUNTS, ownerKey, pathOf, storageOwner, type TrieReader, type TrieRow
 import { BranchRows, type LeafChange, removeTrie, trieRootOf, type Tries, updateTrie } from './update.ts'
 
 /**
- * Updates the tries to the state after the delta and returns the new state root (32 bytes).
- * @param after the state after the delta, from which the values of leaves that move without changing are read
- * @param branches buffers, which a caller with many small deltas may reuse
+ * Updates the tries with a delta and returns the new 32-byte state root.
+ *
+ * @param after the state after the delta, which supplies the values of leaves that move without changing
+ * @param branches scratch buffers, which a caller with many small deltas may reuse
  */
 export function updateStateTrie(
   rows: TrieRows,
@@ -29,7 +30,7 @@ export function updateStateTrie(
   const storageRoot = (address: Address): Uint8Array => trieRootOf(rows, storageOwner(address))
   const valueOf = (address: Address): Uint8Array => {
     const value = accountLeaf(after, address, storageRoot)
-    assert(value !== undefined, 'a leaf of the accounts has its account')
+    assert(value !== undefined, 'account trie leaf must have an account in the state')
     return value
   }
   const changes: LeafChange[] = []
@@ -52,8 +53,9 @@ export function updateStateTrie(
 }
 
 /**
- * The leaf value of an account: RLP of nonce, balance, storage root and code hash. Undefined where the
- * account does not exist.
+ * Encodes an account's leaf value: the RLP of nonce, balance, storage root and code hash.
+ *
+ * @returns undefined if the account does not exist
  */
 export function accountLeaf(
   state: Pick<StateView, 'account'>,
@@ -66,7 +68,10 @@ export function accountLeaf(
     : undefined
 }
 
-/** Written by hand, because each changed account needs one. The two hashes alone make it a long list. */
+/**
+ * Encodes an account by hand, because this runs for every changed account. The two hashes alone exceed 55
+ * bytes, so the list prefix is always the long form.
+ */
 function accountRlp(record: Uint8Array, storageRoot: Uint8Array): Uint8Array {
   const length = quantityBytes(record, 0, 8) + quantityBytes(record, 8, 40) + 2 * 33
   const out = shortLived(2 + length)
@@ -79,7 +84,10 @@ function accountRlp(record: Uint8Array, storageRoot: Uint8Array): Uint8Array {
   return out
 }
 
-/** The leaf value of the slot whose 32 bytes begin at `at`; undefined where the slot is zero. */
+/**
+ * Encodes the leaf value of the 32-byte storage word at offset `at`, or returns undefined if the word is
+ * zero.
+ */
 export function slotLeaf(bytes: Uint8Array, at = 0): Uint8Array | undefined {
   const out = new Uint8Array(quantityBytes(bytes, at, at + 32))
   writeQuantity(bytes, at, at + 32, out, 0)
@@ -131,7 +139,7 @@ function updateStorage(
       const word = new Uint8Array(32)
       after.slot(address, slot, word)
       const value = slotLeaf(word)
-      assert(value !== undefined, 'a leaf of a storage has its slot')
+      assert(value !== undefined, 'storage trie leaf must have a non-zero slot in the state')
       return value
     }
     const root = updateTrie(storageOwner(address), { changes: sorted(changes), valueOf }, { rows, branches })
@@ -154,8 +162,11 @@ function sorted(changes: LeafChange[]): LeafChange[] {
 export type StagedTries = ReadonlyMap<string, StagedTrie>
 
 /**
- * Changes rows in memory over an unchanged base. Used to compute roots without storing anything.
- * @param earlier changes over the same base, which stay as they are. `tries` does not include them.
+ * Creates an in-memory overlay of trie rows over a read-only base, for computing roots without storing
+ * anything.
+ *
+ * @param earlier previously staged changes over the same base. They are neither modified nor included in
+ *   `tries`.
  */
 export function stagedRows(
   base: TrieReader,
@@ -188,7 +199,7 @@ export function stagedRows(
 interface StagedTrie {
   /** By `pathOf`. Null: removed. */
   readonly rows: Map<number | string, Uint8Array | null>
-  /** Earlier rows and those of the base do not count any more. */
+  /** If true, the trie's rows in earlier layers and in the base are ignored. */
   readonly isDropped: boolean
 }
 

@@ -53,7 +53,7 @@ function slowPath(nibbles: string, flag: number): Uint8Array {
 const rootOf = (pairs: Record<string, string>): string =>
   toHex(trieRoot(Object.entries(pairs).map(([key, value]) => ({ key: utf8(key), value: utf8(value) }))))
 
-test('known tries have their known roots', () => {
+test('trieRoot matches known test vectors', () => {
   assert.equal(toHex(trieRoot([])), EMPTY_TRIE_ROOT)
   assert.equal(
     rootOf({ A: 'a'.repeat(50) }),
@@ -73,7 +73,7 @@ test('known tries have their known roots', () => {
   )
 })
 
-test('any entries in any order have the root of the definition', () => {
+test('trieRoot matches the Yellow Paper definition for entries in any order', () => {
   // Few distinct bytes, so that keys share prefixes and are prefixes of each other.
   const key = fc.array(fc.constantFrom(0x00, 0x01, 0x10, 0x11, 0xff), { minLength: 1, maxLength: 4 })
   const value = fc.uint8Array({ minLength: 1, maxLength: 70 })
@@ -88,7 +88,7 @@ test('any entries in any order have the root of the definition', () => {
   )
 })
 
-test('a list of any length has the root of the trie over its indexes', () => {
+test('orderedTrieRoot equals the root of a trie keyed by index', () => {
   for (const length of [0, 1, 2, 16, 127, 128, 129, 300]) {
     const items = Array.from({ length }, (_, i) => utf8(`item ${i} ${'x'.repeat(i % 60)}`))
     const index = (i: number): Uint8Array =>
@@ -98,7 +98,7 @@ test('a list of any length has the root of the trie over its indexes', () => {
   }
 })
 
-test('a duplicate key is a bug in the caller', () => {
+test('trieRoot asserts on duplicate keys', () => {
   const entry = (text: string) => ({ key: utf8(text), value: utf8('value') })
   assert.throws(() => trieRoot([entry('a'), entry('a')]), /distinct/)
   assert.throws(() => trieRoot([entry('a'), entry('ab'), entry('a'), entry('abc')]), /distinct/)

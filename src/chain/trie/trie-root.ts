@@ -20,7 +20,7 @@ export const EMPTY_TRIE_ROOT = '0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cad
 
 const NOTHING = new Uint8Array(0)
 
-/** The root over distinct keys, in any order. */
+/** Computes the 32-byte root of a trie from its entries. Keys must be distinct and may be in any order. */
 export function trieRoot(entries: readonly TrieEntry[]): Uint8Array {
   if (entries.length === 0) return fromHex(EMPTY_TRIE_ROOT)
   const sorted = entries.map(({ key, value }) => ({ nibbles: nibblesOf(key), value }))
@@ -28,7 +28,7 @@ export function trieRoot(entries: readonly TrieEntry[]): Uint8Array {
   return keccak256(shortLivedRlp(node(sorted, 0, sorted.length, 0)))
 }
 
-/** The root of a list: transactions, receipts, withdrawals. */
+/** Computes the root of a list keyed by index, as used for transactions, receipts and withdrawals. */
 export function orderedTrieRoot(items: readonly Uint8Array[]): Uint8Array {
   return trieRoot(items.map((value, index) => ({ key: shortLivedRlp(rlpOf(index)), value })))
 }
@@ -59,7 +59,7 @@ function branch(leaves: readonly Leaf[], from: number, to: number, depth: number
     while (next < to && (leaves[next] as Leaf).nibbles[depth] === nibble) next++
     items.push(begin === next ? NOTHING : reference(node(leaves, begin, next, depth + 1)))
   }
-  assert(next === to, 'the keys of a trie are distinct')
+  assert(next === to, 'trie keys must be distinct')
   items.push(endsHere ? first.value : NOTHING)
   return items
 }

@@ -89,7 +89,7 @@ class Twin {
     assert.equal(toHex(root), toHex(this.root()))
   }
   readonly valueOf = (plain: Uint8Array): Uint8Array =>
-    this.values.get(Number(BigInt(toHex(plain)))) ?? assert.fail('a leaf that is there')
+    this.values.get(Number(BigInt(toHex(plain)))) ?? assert.fail('leaf must exist')
   root(): Uint8Array {
     return trieRoot([...this.values].map(([n, value]) => ({ key: this.#keyOf(n), value })))
   }
@@ -104,7 +104,7 @@ const batches = fc.array(
 const asMap = (batch: Record<string, number>): Map<number, number> =>
   new Map(Object.entries(batch).map(([n, value]) => [Number(n), value]))
 
-test('a trie changed in batches has the root and the rows of a trie built from its leaves', () => {
+test('updateTrie in batches yields the same root and rows as building from scratch', () => {
   fc.assert(
     fc.property(batches, (all) => {
       const twin = new Twin((n) => keccak256(plainOf(n)))
@@ -118,7 +118,7 @@ test('a trie changed in batches has the root and the rows of a trie built from i
   )
 })
 
-test('restoring the previous reference at each position restores the rows', () => {
+test('restoring the reported previous references undoes an update', () => {
   fc.assert(
     fc.property(batches, fc.boolean(), (all, removesLast) => {
       const twin = new Twin((n) => keccak256(plainOf(n)))
@@ -159,7 +159,7 @@ function refsOf(
   return new Map([...refs].sort(([a], [b]) => (a < b ? -1 : 1)))
 }
 
-test('the nodes on its path prove a key or its absence', () => {
+test('prove returns a valid proof of a key or of its absence', () => {
   fc.assert(
     fc.property(batches, fc.integer({ min: 1, max: 70 }), (all, n) => {
       const twin = new Twin((m) => keccak256(plainOf(m)))
@@ -180,7 +180,7 @@ test('the nodes on its path prove a key or its absence', () => {
   )
 })
 
-test('nodes shorter than a hash are part of their parents', () => {
+test('nodes shorter than 32 bytes are embedded in their parents', () => {
   // These keys are not the hashes of their plain keys, so all leaves are written at once and none moves.
   const numbers = [3, 6, 7, 8, 0x107, 0x108, 0x1107]
   const twin = new Twin(closeKeyOf)
@@ -204,7 +204,7 @@ test('nodes shorter than a hash are part of their parents', () => {
   }
 })
 
-test('a leaf is the RLP list of its path and value, for any lengths', () => {
+test('leafRlp matches the generic RLP encoder for any path and value length', () => {
   fc.assert(
     fc.property(
       fc.uint8Array({ minLength: 32, maxLength: 32 }),

@@ -1,6 +1,7 @@
 /**
- * Changes many leaves of a trie in one walk. Each branch on their paths is read, hashed and written once. The
- * result is the canonical trie (Yellow Paper appendix D) of the remaining leaves, in the rows of `rows.ts`.
+ * Applies a batch of leaf changes to a stored trie in one traversal. Each branch on their paths is read,
+ * hashed and written once. The result is the canonical trie (Yellow Paper appendix D) of the remaining
+ * leaves, in the layout of `rows.ts`.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
@@ -52,16 +53,17 @@ export interface Tries {
   readonly branches: BranchRows
 }
 
-/** The new root, 32 bytes. */
+/** Applies sorted leaf changes to the trie of `owner` and returns its new 32-byte root hash. */
 export function updateTrie(owner: Owner, changes: Changes, tries: Tries): Uint8Array {
   return new Update(owner, changes, tries).run()
 }
 
-/** The current root, 32 bytes. */
+/** Returns the current 32-byte root hash of the trie of `owner`. */
 export function trieRootOf(rows: TrieReader, owner: Owner): Uint8Array {
   return rootHash(rows.get(rootKey(owner)))
 }
 
+/** Returns the 32-byte root hash for a root reference, or the empty trie's root for undefined. */
 export function rootHash(reference: Reference | undefined): Uint8Array {
   if (reference === undefined) return EMPTY_ROOT
   const embedding = embeddingOf(reference)
@@ -101,9 +103,10 @@ function removeBelow(
   rows.remove(key)
 }
 
+/** Reads and decodes the branch at the first `depth` nibbles of `path`. The branch must exist. */
 export function readBranch(rows: TrieReader, owner: Owner, path: Uint8Array, depth: number): Branch {
   const row = rows.get(branchKey(owner, path, depth))
-  assert(row !== undefined, 'a branch that is referred to has its row')
+  assert(row !== undefined, 'referenced branch must have a row')
   return decodeBranch(row)
 }
 
@@ -120,7 +123,7 @@ function notice(rows: TrieRows, key: Uint8Array, was: Branch | undefined, is: Br
   if (nibbles !== 0) rows.changed(key, nibbles, before)
 }
 
-/** One reusable buffer for the branch at each depth, shared by all tries of a block. */
+/** Holds one reusable branch buffer per depth, shared by all tries of a block. */
 export class BranchRows {
   readonly #rows: BranchRow[] = []
 
@@ -188,7 +191,7 @@ class Update {
     const path = this.#keyOf(from)
     const key = branchKey(this.#owner, path, at)
     const row = this.#rows.get(key)
-    assert(row !== undefined, 'a branch that is referred to has its row')
+    assert(row !== undefined, 'referenced branch must have a row')
     const branch = this.#branches.at(at).load(row)
     let nibbles = 0
     const before: (Reference | undefined)[] = []
@@ -295,13 +298,13 @@ class Update {
     return this.#build(depth, leaves)
   }
 
-  /** Builds a trie of leaves at a place that had no branch. */
+  /** Builds a subtree from leaves at a position that had no branch. */
   #build(depth: number, leaves: readonly Leaf[], from = 0, to = leaves.length): Reference | undefined {
     if (from === to) return undefined
     const first = leaves[from] as Leaf
     if (to - from === 1) return leafReference(first.plain, leafRlp(first.key, depth, first.value))
     const at = sharedNibbles(first.key, (leaves[to - 1] as Leaf).key, depth)
-    assert(at < 2 * HASH_BYTES, 'the keys of a trie are distinct')
+    assert(at < 2 * HASH_BYTES, 'trie keys must be distinct')
     const branch = emptyBranch()
     for (let begin = from; begin < to; ) {
       const nibble = nibbleAt((leaves[begin] as Leaf).key, at)
@@ -330,7 +333,7 @@ class Update {
     return this.#lifted(depth, at, path, only.nibble, branch[only.nibble] as Reference)
   }
 
-  /** The reference from `depth` to the only child left of a former branch at `at`. */
+  /** Returns the reference from `depth` to the only remaining child of the collapsed branch at depth `at`. */
   #lifted(depth: number, at: number, path: Uint8Array, nibble: number, child: Reference): Reference {
     if (isLeaf(child)) {
       const plain = leafKeyOf(child)

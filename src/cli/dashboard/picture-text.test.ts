@@ -13,7 +13,7 @@ const STATUS: ClusterStatus = {
   chain: { id: 1, blockTimeMs: 1_000, hasHoles: false },
   verdict: {
     level: 'watch',
-    title: 'r2 is gone',
+    title: 'Replica r2 is down',
     effect: '1 of 2 answers.',
     since: 146_500,
     advice: 'Wait.',
@@ -24,7 +24,7 @@ const STATUS: ClusterStatus = {
     member('m1', 'master'),
     member('m2', 'master', { active: false }),
     member('r1', 'replica', { active: false }),
-    member('r2', 'replica', { state: 'gone', since: 146_500, head: null }),
+    member('r2', 'replica', { state: 'down', since: 146_500, head: null }),
     member('r3', 'replica', { state: 'catching up', behind: 1_200 }),
   ],
   ...{ blocks: [], events: [], independence: null, dev: null },
@@ -33,7 +33,7 @@ const STATUS: ClusterStatus = {
 
 test('a picture has the verdict, four figures and a line for each member', () => {
   assert.deepEqual(pictureText(STATUS), [
-    '▲ r2 is gone, for 3 s',
+    '▲ Replica r2 is down, for 3 s',
     '  1 of 2 answers.',
     '  Wait.',
     '',
@@ -44,10 +44,10 @@ test('a picture has the verdict, four figures and a line for each member', () =>
     '',
     '   member  state         for    block  of a core  memory  disk',
     '●  client  at head       2 min  5,166  5 %        120 MB  –',
-    '●  m1      publishes     2 min  5,166  –          –       –',
-    '●  m2      stands by     2 min  5,166  –          –       –',
+    '●  m1      leader        2 min  5,166  –          –       –',
+    '●  m2      standby       2 min  5,166  –          –       –',
     '●  r1      not asked     2 min  5,166  –          –       –',
-    '▲  r2      gone          3 s    –      –          –       –',
+    '▲  r2      down          3 s    –      –          –       –',
     '▲  r3      1,200 behind  2 min  5,166  –          –       –',
   ])
 })

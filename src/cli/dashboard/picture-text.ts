@@ -78,7 +78,7 @@ function levelOf({ state, role }: Member): Level {
 function stateText({ state, role, behind, active }: Member, isLeaderKnown: boolean): string {
   if (state === 'catching up') return `${count(behind)} behind`
   if (state !== 'at head') return state
-  if (role === 'master' && isLeaderKnown) return active ? 'publishes' : 'stands by'
+  if (role === 'master' && isLeaderKnown) return active ? 'leader' : 'standby'
   return role === 'replica' && !active ? 'not asked' : 'at head'
 }
 

@@ -32,8 +32,8 @@ test('documents are read from the stream however they are cut, and also after it
 })
 
 test('an old "all is well" is not shown as new', () => {
-  const last = { verdict: { title: 'All is well' } } as ClusterStatus
-  assert.equal(agedDocument(last, 1_000).verdict.title, 'All is well')
+  const last = { verdict: { title: 'Healthy' } } as ClusterStatus
+  assert.equal(agedDocument(last, 1_000).verdict.title, 'Healthy')
   const { title, effect } = agedDocument(last, 8_000).verdict
   assert.equal(`${title}. ${effect}`, 'The dashboard does not answer. What is below was so 8 s ago.')
 })

@@ -67,8 +67,8 @@ test('the status of replicas tells what is wrong with them in the words of /read
   assert.match(text, /^r1 +ready +7 +0 +20 s ago /m)
   assert.match(text, /^r2 +not ready +7 +17 +0 s ago /m)
   assert.match(text, /^127\.0\.0\.1:24151 +away +– /m)
-  assert.match(text, /^ {2}r1: the feed cannot be reached .*\(feed\/away\): the log has the reason/m)
-  assert.match(text, /^ {2}r2: the disk is full.*\(store\/disk-low\): make room/m)
+  assert.match(text, /^ {2}r1: the feed is unreachable .*\(feed\/away\): see the log for the reason/m)
+  assert.match(text, /^ {2}r2: the disk is full.*\(store\/disk-low\): free disk space/m)
   assert.match(text, /^m1 +answers +3 +4 +0 +127\.0\.0\.1:8641$/m)
   assert.match(text, /^ {2}r4: of\/another-release$/m)
 })
@@ -78,7 +78,7 @@ test('what a master needs follows its checkpoint; one that has kept nothing need
     [318, 319],
     [0, 0],
   ] as const) {
-    const status = { master: 'm1', ready: true, open: [], masters: [], aids: [] }
+    const status = { master: 'm1', ready: true, open: [], masters: [], clientCare: [] }
     const server = createServer(({ url }, response) =>
       response.end(
         url === '/metrics' ? `drover_master_checkpoint_position ${metric}\n` : JSON.stringify(status),
@@ -91,7 +91,7 @@ test('what a master needs follows its checkpoint; one that has kept nothing need
 
 test('a master that has not read the feed to its end says nothing of its checkpoint', async () => {
   const server = createServer((_, response) =>
-    response.end(JSON.stringify({ master: 'm1', ready: false, open: [], masters: [], aids: [] })),
+    response.end(JSON.stringify({ master: 'm1', ready: false, open: [], masters: [], clientCare: [] })),
   ).listen(0, '127.0.0.1')
   const [place] = await placesAt(server)
   assert.equal(place?.kind === 'silent' && place.why, 'it has not read the feed to its end yet')
@@ -115,7 +115,7 @@ test('beside a running node the status says how far each copy is, and what still
   assert.match(text, /^r1 +state .* 100 %\nr2 +state .* 99 % +about 5 min left$/m)
   assert.match(
     text,
-    /needs the client: state that is missing at r2; blocks and logs below 7; state and traces/,
+    /needs the client: state not yet synced on r2; blocks and logs below 7; state and traces/,
   )
   assert.match(shown(copying('r1', 1_000, 0)), /needs the client: blocks and logs/)
   assert.doesNotMatch(shown(line({})), /needs the client/)

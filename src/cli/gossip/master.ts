@@ -37,7 +37,7 @@ export function masterMember(options: MasterOptions, join: Join, { clock, scope 
       while (standing.now() === undefined) await clock.sleep(LOOK_EVERY_MS, signal)
       const { cluster, chainId, generation } = await standing.joined
       const { id: name, link, feed, genesisPath } = options
-      const card = { name, role: 'master', cluster, link, isForDevelopment: standing.now()?.isForDevelopment }
+      const card = { name, role: 'master', cluster, link, isDevNode: standing.now()?.isForDevelopment }
       joinedMs = clock.nowMs()
       const member = await join(card, () => ({ head: standing.now()?.clientNumber, generation }))
       // First the genesis: a feed without one means that it began beside a living client.

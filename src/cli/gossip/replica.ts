@@ -177,7 +177,7 @@ async function keepGenesis(
 
 /** A client for development changes its state without a block, so a replica must keep none of it. */
 function mastersOf({ knowledge }: Member): string[] {
-  const masters = knowledge.members().filter(({ card }) => card.role === 'master' && !card.isForDevelopment)
+  const masters = knowledge.members().filter(({ card }) => card.role === 'master' && !card.isDevNode)
   const alive = masters.filter(({ health }) => health === 'alive')
   return linksOf(alive.length > 0 ? alive : masters, knowledge)
 }

@@ -1,4 +1,7 @@
-/** The API keys of a cluster, at `keys/NAME` in its control store (docs/edge.md). Only the digest of a key is stored. */
+/**
+ * API keys of a cluster, stored at `keys/NAME` in the control store (docs/edge.md). Only a key's digest is
+ * stored, together with its policy.
+ */
 import * as v from 'valibot'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -10,20 +13,20 @@ import { controlLimits } from './limits.ts'
 const KEYS = 'keys/'
 const RETRY_MS = 1_000
 
-/** The terms under this name hold for each address that sends no key. */
+/** Name of the policy that applies to each address that sends no API key. */
 export const ANONYMOUS = 'anonymous'
 export const KEY_TEXT = /^[\w-]{16,128}$/
 
-/** A term that is absent sets no limit. */
+/** Limits and permissions of an API key. An absent field sets no limit. */
 export interface KeyTerms {
-  /** Cost units a second, at each gateway. */
+  /** Cost units per second, at each gateway. */
   readonly rate?: number | undefined
-  /** Units that can be saved up; twice the rate where it is absent. */
+  /** Burst size in cost units. Defaults to twice the rate. */
   readonly burst?: number | undefined
-  /** Names of methods. A `*` at the end stands for any rest. */
+  /** Method names. A trailing `*` matches any suffix. */
   readonly allow?: readonly string[] | undefined
   readonly deny?: readonly string[] | undefined
-  /** Open WebSockets at each gateway. */
+  /** Maximum number of open WebSockets at each gateway. */
   readonly sockets?: number | undefined
   /** Where the transactions of `eth_sendRawTransaction` go. */
   readonly lane?: 'public' | 'private' | undefined
@@ -38,7 +41,7 @@ export type ApiKeys = ReadonlyMap<string, ApiKey>
 
 const nameShape = matching('1 to 64 letters, digits, dots, dashes or underscores', /^[\w.-]{1,64}$/)
 const methods = v.optional(
-  boundedArray(matching('a method, or its beginning and *', /^([\w.]+\*?|\*)$/), 256),
+  boundedArray(matching('a method name, or a prefix followed by *', /^([\w.]+\*?|\*)$/), 256),
 )
 const terms = {
   rate: v.optional(integer(1)),
@@ -51,7 +54,11 @@ const terms = {
 const termsShape = v.strictObject(terms)
 const keyShape = v.strictObject({ ...terms, digest: matching('32 bytes as hex', /^0x[\da-f]{64}$/) })
 
-/** Undefined for a valid key. An unknown field is an error, because it may be a limit. */
+/**
+ * Validates the name and the fields of an API key. Unknown fields are errors, because they may be limits.
+ *
+ * @returns a description of the problem, or undefined if the key is valid.
+ */
 export function whatIsWrong(name: string, key: unknown): string | undefined {
   const ofName = findProblem(nameShape, name)
   if (ofName !== undefined) return `the name of an API key${ofName}`
@@ -60,42 +67,65 @@ export function whatIsWrong(name: string, key: unknown): string | undefined {
   return wrong && `the API key ${name}${wrong}`
 }
 
-/** @throws Fault control/* */
+/**
+ * Adds an API key under a name that is not in use.
+ *
+ * @throws Fault control/conflict if the name exists, or another control/* Fault
+ */
 export async function addApiKey(control: Control, name: string, key: ApiKey): Promise<void> {
   if (!(await put(control, name, { key })))
-    throw new Fault('control/conflict', `there is an API key "${name}" already: remove it first`)
+    throw new Fault('control/conflict', `API key "${name}" already exists: remove it first`)
 }
 
-/** Terms that are not named stay, and undefined removes a term. @throws Fault control/* */
+/**
+ * Updates the policy of an API key. Omitted fields are kept, and a field set to undefined is removed.
+ *
+ * @throws Fault control/conflict on a concurrent update, or another control/* Fault
+ */
 export async function changeApiKey(control: Control, name: string, changed: KeyTerms): Promise<void> {
   const old = await rowOf(control, name)
   if (!(await put(control, name, { key: { ...parsed(old.value), ...changed }, old })))
-    throw new Fault('control/conflict', `another operator has just changed the API key "${name}"`)
+    throw new Fault(
+      'control/conflict',
+      `API key "${name}" was changed concurrently by another operator: try again`,
+    )
 }
 
-/** @throws Fault control/* */
+/**
+ * Deletes an API key.
+ *
+ * @throws Fault control/invalid if it does not exist, or another control/* Fault
+ */
 export async function removeApiKey(control: Control, name: string): Promise<void> {
   await control.write([{ key: (await rowOf(control, name)).key, value: null }])
 }
 
-/** @param invalid hears of each row that is left out @throws Fault control/* */
+/**
+ * Reads all valid API keys, by name.
+ *
+ * @param onInvalid called with the reason for each row that is skipped
+ * @throws Fault control/*
+ */
 export async function listApiKeys(control: Control, invalid: (why: string) => void): Promise<ApiKeys> {
   return keysIn((await control.list(KEYS)).items, invalid)
 }
 
-/** Gives `take` all keys at the start and after each change, until the signal is aborted. It waits for a store that is down. */
+/**
+ * Calls `onKeys` with all API keys, once at the start and again after each change, until the signal is
+ * aborted. Keeps retrying while the control store is down.
+ */
 export async function followApiKeys(
   take: (keys: ApiKeys) => void,
   { control, clock, log }: { readonly control: Control; readonly clock: Clock; readonly log: Logger },
   signal: AbortSignal,
 ): Promise<void> {
   const trouble = logTrouble(log, {
-    says: 'the API keys cannot be read: the last known ones count',
-    over: 'the API keys are read again',
+    says: 'cannot read API keys from control store, using last known keys',
+    over: 'API keys are readable again',
   })
   const read = async (): Promise<number> => {
     const { items, revision } = await control.list(KEYS)
-    take(keysIn(items, (error) => log.error('an API key is left out', { error })))
+    take(keysIn(items, (error) => log.error('skipping invalid API key', { error })))
     trouble.over()
     return revision
   }
@@ -123,7 +153,7 @@ function parsed(value: string): ApiKey | undefined {
   try {
     return JSON.parse(value)
   } catch {
-    return undefined // refused by its shape
+    return undefined // rejected later by validation
   }
 }
 
@@ -142,7 +172,10 @@ async function put(control: Control, name: string, row: { key: ApiKey; old?: Ite
   return kind === 'done'
 }
 
-/** Gateways read the table as one list. Beyond the limits of a list, no change would reach them. */
+/**
+ * Checks that the table can hold `row`. Gateways read it as one list, so beyond the list limits no update
+ * would reach them.
+ */
 async function checkRoom(control: Control, row: Pick<Item, 'key' | 'value'>): Promise<void> {
   const { controlListMax, controlListBytesMax, controlApiKeysPercent } = controlLimits
   const rows = [...(await control.list(KEYS)).items.filter(({ key }) => key !== row.key), row]
@@ -151,6 +184,6 @@ async function checkRoom(control: Control, row: Pick<Item, 'key' | 'value'>): Pr
   if (share > controlApiKeysPercent.value / 100)
     throw new Fault(
       'control/too-many',
-      `the table of API keys is full (${rows.length} keys, ${size} bytes): remove keys, or shorten their terms`,
+      `API key table is full (${rows.length} keys, ${size} bytes): remove keys or shorten their policies`,
     )
 }

@@ -1,4 +1,6 @@
-/** The Control port on Drover's own members. It connects at its first call. */
+/**
+ * Client of the built-in Raft control store. Implements the `Control` interface and connects on first use.
+ */
 import { assert } from '#lib/assert.ts'
 import { faultCode } from '#lib/fault.ts'
 import type { Control, Read } from '#control/control.ts'
@@ -10,12 +12,20 @@ import { type Patience, retry, whileWatching } from './retry.ts'
 import { createSession, type SessionEngine, unlessFull } from './session.ts'
 
 export interface ControlClient extends Control {
-  /** An operator's request to the leader. Each may be repeated. @throws Fault control/members, control/unavailable */
+  /**
+   * Sends an administrative request to the leader. Every such request is safe to repeat.
+   *
+   * @throws Fault control/members, control/unavailable
+   */
   steer<R extends Request & { kind: 'members' | 'seat' | 'transfer' | 'snapshot' }>(
     request: R,
   ): Promise<Answers[R['kind']]>
 }
 
+/**
+ * Creates a client of the built-in control store. It discovers the members from the seeds in
+ * `options.addresses` on first use, and retries each call until `options.timeoutMs` has passed.
+ */
 export function openControlClient(
   options: Patience & { readonly addresses: readonly string[]; readonly call: ControlCall },
   parts: FinderParts,
@@ -40,7 +50,8 @@ export function openControlClient(
     list: (prefix, read = 'linearizable') => ask(readerOf(read), { kind: 'list', prefix, read, atLeast }),
     write: (puts, guards = []) => run({ kind: 'write', puts, guards }),
     grant: async (ttlMs) => ({ id: String(idOf(await run({ kind: 'grant', ttlMs }))), ttlMs }),
-    // A renewal may run twice. In the session it would wait behind writes that an overloaded leader refuses.
+    // A renewal is safe to run twice, so it bypasses the session, where it would queue behind writes that an
+    // overloaded leader rejects.
     async renew(lease) {
       const [outcome] = await ask('leader', { kind: 'run', commands: [{ kind: 'renew', lease }] })
       return seen(outcome as Outcome).kind === 'done'
@@ -78,6 +89,9 @@ function readerOf(read: Read): Whom {
 }
 
 function idOf(outcome: Outcome | undefined): number {
-  assert(outcome?.kind === 'done' && outcome.id !== undefined, 'a lease or a session has no guard')
+  assert(
+    outcome?.kind === 'done' && outcome.id !== undefined,
+    'creating a lease or session must return its id',
+  )
   return outcome.id
 }

@@ -1,4 +1,7 @@
-/** One connection to each member of the control store, made when it is needed. Clients and members use it alike. */
+/**
+ * Connection pool for the control store: one connection per member, dialled on demand. Used by clients and by
+ * the members themselves.
+ */
 import { greetHost, type GreetParts } from '#net/handshake.ts'
 import type { Call, Host } from '#net/handshake-machine.ts'
 import { Fault } from '#lib/fault.ts'
@@ -9,14 +12,14 @@ import { CALLS_IN_FLIGHT_MAX, QUEUED_BYTES_MAX } from './limits.ts'
 import type { Answers, Refusal, Request } from './requests.ts'
 
 const CONNECT_MS = 1_000
-/** A lost line is not dialled again sooner, however many messages there are for it. */
+/** Minimum delay before a lost connection is redialled, however many messages are addressed to it. */
 const REDIAL_MS = 25
 
 export type ControlCall = Omit<Call, 'door' | 'versions'>
 
 export interface LineParts extends GreetParts {
   readonly transport: Transport
-  /** Called before any frame leaves on a new line. */
+  /** Called after the handshake, before any frame is sent on the new connection. */
   readonly greeted?: (address: string, host: Host) => void
   readonly lost?: (address: string, fault: Fault) => void
 }
@@ -32,13 +35,18 @@ export class Lines {
     this.#parts = parts
   }
 
-  /** @throws Fault net/*, door/*, scope/closed, and the member's refusal, with the `leader` in its detail */
+  /**
+   * Sends a request to the member at `address` and waits for its response.
+   *
+   * @throws Fault from the network or the handshake, scope/closed, or the member's error with `leader` in its
+   *   detail
+   */
   async ask<R extends Request>(address: string, request: R, timeoutMs: number): Promise<Answers[R['kind']]> {
-    if (this.#isClosed) throw new Fault('scope/closed', 'the client of the control store is closed')
+    if (this.#isClosed) throw new Fault('scope/closed', 'control store client is closed')
     return (await this.#to(address).ask(request, timeoutMs)) as Answers[R['kind']]
   }
 
-  /** The frame may be lost. */
+  /** Sends a one-way frame, which may be lost. */
   tell(address: string, frame: ControlFrame): void {
     if (!this.#isClosed) this.#to(address).send(frame)
   }
@@ -49,7 +57,7 @@ export class Lines {
 
   close(): void {
     this.#isClosed = true
-    for (const line of this.#lines.values()) line.end(new Fault('scope/closed', 'the line is closed'))
+    for (const line of this.#lines.values()) line.end(new Fault('scope/closed', 'connection is closed'))
   }
 
   #to(address: string): Line {
@@ -66,7 +74,7 @@ class Line {
   readonly #parts: LineParts
   readonly #asked = new Map<number, (answer: unknown) => void>()
   #connection: Connection | undefined
-  /** Frames that wait for the end of the greeting. */
+  /** Frames queued until the handshake completes. */
   #early: { frames: Uint8Array[]; bytes: number } | undefined = { frames: [], bytes: 0 }
   #ended: { readonly fault: Fault; readonly atMs: number } | undefined
   #lastId = TOLD
@@ -88,17 +96,18 @@ class Line {
   ask(request: Request, timeoutMs: number): Promise<unknown> {
     if (this.#ended !== undefined) throw this.#ended.fault
     if (this.#asked.size >= CALLS_IN_FLIGHT_MAX)
-      throw new Fault('control/busy', `too many requests wait for ${this.#address}`)
+      throw new Fault('control/busy', `too many pending requests to ${this.#address}`)
     this.#lastId = (this.#lastId % 0xffff_ffff) + 1
     const [id, heard] = [this.#lastId, this.#heard]
     return new Promise((resolve, reject) => {
       const timer = this.#parts.clock.after(timeoutMs, () => {
         const fault = new Fault(
           'net/timeout',
-          `${this.#address} did not answer within ${Math.round(timeoutMs)} ms`,
+          `${this.#address} did not respond within ${Math.round(timeoutMs)} ms`,
         )
         this.#asked.get(id)?.(fault)
-        // TCP may take minutes to notice a dead peer. A greeting has a deadline of its own.
+        // Close a silent connection, because TCP may take minutes to detect a dead peer. The handshake has
+        // its own deadline.
         if (this.#heard === heard && this.#early === undefined) this.end(fault)
       })
       this.#asked.set(id, (answer) => {
@@ -114,7 +123,9 @@ class Line {
   send(message: ControlFrame): void {
     if (this.#ended !== undefined) return
     if ((this.#early?.bytes ?? this.#connection?.queuedBytes() ?? 0) > QUEUED_BYTES_MAX)
-      return this.end(new Fault('net/lost', `${this.#address} does not take what is sent to it`))
+      return this.end(
+        new Fault('net/lost', `send queue to ${this.#address} is full: the peer is not reading`),
+      )
     const frame = encodeControlFrame(message)
     if (this.#early === undefined) return this.#connection?.send(frame)
     this.#early.frames.push(frame)
@@ -142,7 +153,7 @@ class Line {
       this.#parts.greeted?.(this.#address, host)
       connection.onMessage((bytes) => this.#hear(bytes), 'lent')
       connection.onLost((cause) =>
-        this.end(new Fault('net/lost', `${this.#address} is not connected any more`, {}, { cause })),
+        this.end(new Fault('net/lost', `lost connection to ${this.#address}`, {}, { cause })),
       )
       for (const frame of this.#early?.frames ?? []) connection.send(frame)
       this.#early = undefined

@@ -4,7 +4,7 @@ import { Fault } from '#lib/fault.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { Finder } from './finder.ts'
 
-test('a remembered address that refuses the secret is no sign of a wrong secret', async () => {
+test('MemberDiscovery reports a wrong secret only if a seed address rejects it, not a cached one', async () => {
   const kept = { read: () => ({ store: 'ours', addresses: ['old:1'] }), write() {} }
   const askWithRefusalAt = (refusing: string) => {
     const finder = new Finder(['a:1', 'b:1'], {} as never, { clock: createVirtualClock(), kept } as never)

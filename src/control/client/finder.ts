@@ -1,14 +1,15 @@
 /**
- * Finds the members of the control store and their leader. A refresh asks all known addresses at once, waits
- * for a majority and a short grace period, and uses the newest answer. So neither a dead member nor a nearby,
- * stale one decides.
+ * Discovers the members of the control store and their leader, and routes requests to them.
+ *
+ * A refresh queries all known addresses in parallel, waits for a majority plus a short grace period, and uses
+ * the most recent topology. Neither a dead member nor a nearby stale one can therefore decide the result.
  */
 import { Fault } from '#lib/fault.ts'
 import { type ControlCall, type LineParts, Lines } from './connections.ts'
 import type { Answers, Request, Topology } from './requests.ts'
 
 const GRACE_MS = 5
-/** A client that meets no failure learns of new members after this time. */
+/** Without a failure to trigger a refresh, a client discovers new members after this time. */
 const TOPOLOGY_AGE_MAX_MS = 30_000
 
 export interface KnownMembers {
@@ -17,7 +18,9 @@ export interface KnownMembers {
 }
 
 export interface FinderParts extends LineParts {
-  /** Outlives the process, so that a client starts after all of its first addresses have been replaced. */
+  /**
+   * Persistent member list, so that a client can start even after all its seed addresses have been replaced.
+   */
   readonly kept?: { read(): KnownMembers | undefined; write(known: KnownMembers): void }
 }
 
@@ -31,7 +34,7 @@ export class Finder {
   readonly #parts: FinderParts
   #known: KnownMembers
   #chosen: Record<Whom, string> | undefined
-  /** Once found, the store never changes for this client. */
+  /** Identity of the store. Once discovered, it never changes for this client. */
   #store: string | undefined
   #refreshedMs = 0
   #refreshing: Promise<Record<Whom, string>> | undefined
@@ -43,7 +46,9 @@ export class Finder {
     this.lines = new Lines(() => ({ ...call, cluster: this.#store }), parts)
   }
 
-  /** One attempt. After its failure the next one follows the redirect, or refreshes first. */
+  /**
+   * Makes one attempt at a request. If it fails, the next attempt follows the redirect or refreshes first.
+   */
   async ask<R extends Request>(whom: Whom, request: R, timeoutMs: number): Promise<Answers[R['kind']]> {
     if (this.#parts.clock.nowMs() - this.#refreshedMs > TOPOLOGY_AGE_MAX_MS) this.#chosen = undefined
     const chosen =
@@ -97,16 +102,17 @@ export class Finder {
     const enough = Promise.withResolvers<void>()
     const asking = [...new Set([...this.#seeds, ...this.#known.addresses])].map(async (address) => {
       const topology = await this.lines.ask(address, { kind: 'members' }, timeoutMs)
-      // A remembered address may belong to another store by now.
+      // A cached address may belong to another store by now.
       const isOurs =
         (this.#store === undefined && this.#seeds.includes(address)) || topology.store === this.#known.store
       if (!isOurs || topology.members.length === 0)
-        throw new Fault('control/no-leader', `${address} is no member of this store`)
+        throw new Fault('control/no-leader', `${address} is not a member of this control store`)
       heard.push([address, topology])
       if (hasMajority(heard)) enough.resolve()
     })
     await Promise.any(asking).catch(({ errors }: AggregateError) => {
-      // A wrong secret says more than a member that is down, unless only a remembered address refuses it.
+      // A wrong secret is a more useful error than a member that is down, unless only a cached address
+      // rejects it.
       const ofSeeds = (errors as Fault[]).slice(0, new Set(this.#seeds).size)
       throw ofSeeds.find(({ code }) => code === 'door/secret') ?? errors[0]
     })

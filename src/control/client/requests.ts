@@ -1,4 +1,4 @@
-/** Requests to a member of the control store, their answers, and the check that both ends make. */
+/** Request and response types of the control store, and the validation that both client and server apply. */
 import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
 import type { Change, Guard, Item, Listing, Put, Read, Written } from '#control/control.ts'
@@ -25,19 +25,22 @@ export type Command =
   | { readonly kind: 'open' }
   | { readonly kind: 'renew' | 'revoke'; readonly lease: string }
 
-/** `id` is that of a new lease or session. */
+/** Result of one command. `id` is set if the command created a lease or a session. */
 export type Outcome = (Written & { readonly id?: number }) | { readonly kind: 'full' }
 
 export interface Run {
   readonly kind: 'run'
   readonly commands: readonly Command[]
-  /** A number runs once, and never after a higher one. A repetition gets the first outcomes (thesis §6.3). */
+  /**
+   * Each sequence number runs once, and never after a higher one. A retry returns the original outcomes (Raft
+   * thesis §6.3).
+   */
   readonly session?: { readonly id: number; readonly number: number }
 }
 
 export interface Reading {
   readonly read?: Read
-  /** The answer is at this revision or a later one. */
+  /** Minimum revision of the response. */
   readonly atLeast?: number
 }
 
@@ -57,25 +60,26 @@ export type Request =
   | { readonly kind: 'transfer'; readonly to: number }
   | { readonly kind: 'chunk'; readonly name: string; readonly offset: number }
 
-/** As one member sees it. */
+/** The cluster's membership and leader, as seen by one member. */
 export interface Topology {
-  /** Of the member that answers. */
+  /** Id of the responding member. */
   readonly id: number
-  /** Tells this store from others; undefined at a new member that no leader has called yet. */
+  /** Identity of the store. Undefined on a new member that no leader has contacted yet. */
   readonly store: string | undefined
   readonly term: number
   readonly commit: number
-  /** 0: none is known. */
+  /** Id of the leader, or 0 if none is known. */
   readonly leader: number
-  /** Only a leader knows the last two fields. */
+  /** Only the leader reports `match` and `isResponsive`. */
   readonly members: readonly (MemberAddress &
     SeatWish & { readonly match?: number; readonly answers?: boolean })[]
 }
 
+/** The response type for each kind of request. */
 export interface Answers {
   get: { readonly revision: number; readonly item: Item | null }
   list: Listing
-  /** All up to `revision`. */
+  /** All matching changes up to `revision`. */
   changes: { readonly revision: number; readonly changes: readonly Change[] }
   run: readonly Outcome[]
   members: Topology
@@ -103,7 +107,7 @@ const [key, prefix, valueText] = [
   boundedString(0, KEY_MAX),
   boundedString(0, VALUE_MAX),
 ]
-const lease = matching('the id of a lease, as a text', /^[1-9]\d{0,14}$/)
+const lease = matching('a lease id, as a string', /^[1-9]\d{0,14}$/)
 const readMode = v.union(
   [v.picklist(['linearizable', 'lease', 'follower', 'any']), v.strictObject({ staleMs: integer() })],
   'must be linearizable, lease, follower, any or {"staleMs":N}',
@@ -157,18 +161,18 @@ function wrongWrite(command: Command): string | undefined {
   return charactersOf(command) > VALUE_MAX ? `has more than ${VALUE_MAX} characters` : undefined
 }
 
-/** Of keys and values. */
+/** Returns the total number of characters in a command's keys and values. */
 export function charactersOf(command: Command): number {
   if (command.kind !== 'write') return 0
   const guarded = command.guards?.reduce((sum, each) => sum + each.key.length, 0) ?? 0
   return command.puts.reduce((sum, each) => sum + each.key.length + (each.value?.length ?? 0), guarded)
 }
 
-/** @throws Fault control/invalid */
+/** Validates a request. @throws Fault control/invalid */
 export const checkRequest = (request: unknown): Request => checked(request, requestShape) as Request
-/** @throws Fault control/invalid */
+/** Validates a command. @throws Fault control/invalid */
 export const checkCommand = (command: unknown): Command => checked(command, commandShape)
-/** The write of one put. @throws Fault control/invalid */
+/** Validates a single put and wraps it in a write command. @throws Fault control/invalid */
 export const checkPut = (fields: unknown): Command =>
   checkCommand({ kind: 'write', puts: [checked(fields, put)] })
 
@@ -180,10 +184,10 @@ function checked<T>(value: unknown, schema: Schema<T>): T {
   )
 }
 
-/** The refusal of a list that is too long. */
+/** Returns an error reply if `items` exceed the count or size limit of one list response. */
 export function tooMany(items: readonly Item[]): Refusal | undefined {
   const size = items.reduce((sum, item) => sum + item.key.length + item.value.length, 0)
   if (items.length <= controlLimits.controlListMax.value && size <= controlLimits.controlListBytesMax.value)
     return undefined
-  return refusal('control/too-many', 'the list is too long for one answer: ask for a longer prefix')
+  return refusal('control/too-many', 'the list is too long for one response: use a longer prefix')
 }

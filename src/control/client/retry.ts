@@ -1,12 +1,12 @@
-/** How the clients of both engines try again. */
+/** Retry with jittered backoff, shared by the Raft and etcd clients of the control store. */
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Random } from '#io/random.ts'
 
 export interface Patience {
-  /** Of a whole call. */
+  /** Timeout of the whole call, including retries. */
   readonly timeoutMs: number
-  /** Of its first attempt. Later ones get more. */
+  /** Timeout of the first attempt. Later attempts get more time. */
   readonly attemptMs: number
 }
 
@@ -27,8 +27,10 @@ const PAUSE_MIN_MS = 4
 const BACKOFF_MAX_MS = 1_000
 
 /**
- * Pauses grow with the time since the first attempt, so a short election is noticed soon and a long outage costs little.
- * @throws Fault control/unavailable, and a fault of `attempt` that will not pass
+ * Runs `attempt` until it succeeds or the call times out. The backoff grows with the elapsed time, so the end
+ * of a short election is noticed quickly and a long outage costs little.
+ *
+ * @throws Fault control/unavailable on timeout, or any non-transient Fault of `attempt`
  */
 export async function retry<T>(
   { timeoutMs, attemptMs }: Patience,
@@ -36,7 +38,7 @@ export async function retry<T>(
   attempt: (timeoutMs: number) => Promise<T>,
 ): Promise<T> {
   const begunMs = clock.nowMs()
-  let cause: unknown = 'earlier writes took all the time'
+  let cause: unknown = 'earlier writes used up the timeout'
   for (let spentMs = 0; spentMs < timeoutMs; spentMs = clock.nowMs() - begunMs) {
     try {
       return await attempt(Math.min(attemptMs + spentMs / 2, timeoutMs - spentMs))
@@ -48,13 +50,16 @@ export async function retry<T>(
   }
   throw new Fault(
     'control/unavailable',
-    `the control store did not finish in time: ${messageOf(cause)}`,
+    `control store request timed out: ${messageOf(cause)}`,
     {},
     { cause },
   )
 }
 
-/** The result of `work`, or undefined as soon as the signal is aborted. Also undefined while the store is down. */
+/**
+ * Awaits one poll of a watch. Resolves to undefined as soon as the signal is aborted, or if the store is
+ * unavailable.
+ */
 export function whileWatching<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
   const { promise, resolve, reject } = Promise.withResolvers<T | undefined>()
   const leave = (): void => resolve(undefined)

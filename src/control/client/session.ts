@@ -1,17 +1,19 @@
 /**
- * Exactly once, for both engines. A client has one request under way, with the next number of its session. Writes
- * that come meanwhile wait, and leave together. The store answers a repeated number from its memory.
+ * Client sessions, which give writes exactly-once semantics on both Raft and etcd.
+ *
+ * A client has one request in flight, tagged with its session's next sequence number. Writes that arrive
+ * meanwhile are queued and sent as a batch. For a repeated number the store returns the cached response.
  */
 import { Fault, faultCode } from '#lib/fault.ts'
 import { CALLS_IN_FLIGHT_MAX, controlLimits } from './limits.ts'
 import { charactersOf, checkCommand, type Command, type Outcome, type Run } from './requests.ts'
 import { type Patience, retry, type RetryParts } from './retry.ts'
 
-/** Each call is one attempt. */
+/** The backend's side of a session. Each call is a single attempt, without retries. */
 export interface SessionEngine {
   readonly batchMax: number
   open(timeoutMs: number): Promise<number>
-  /** @throws Fault control/session where the store does not know the session any more */
+  /** Runs a batch of commands. @throws Fault control/session if the store has dropped the session */
   run(run: Required<Run>, timeoutMs: number): Promise<readonly Outcome[]>
 }
 
@@ -21,8 +23,8 @@ interface Waiting extends PromiseWithResolvers<Outcome> {
 }
 
 /**
- * A store may have dropped an idle session. If the client discovered this only on a retry, it could not tell
- * whether the write had run.
+ * A session that was idle for longer is replaced, because the store may have dropped it. If the client
+ * discovered that only on a retry, it could not determine whether the write had run.
  */
 const IDLE_MAX_MS = 60_000
 
@@ -39,7 +41,7 @@ export function createSession(
   return async (command) => {
     checkCommand(command)
     if (waiting.length >= CALLS_IN_FLIGHT_MAX)
-      throw new Fault('control/busy', 'too many writes wait in this client')
+      throw new Fault('control/busy', 'too many pending writes in this client')
     const one = {
       ...Promise.withResolvers<Outcome>(),
       command,
@@ -109,7 +111,7 @@ function batchLength(waiting: readonly Waiting[], batchMax: number): number {
   return over < 0 ? waiting.length : over
 }
 
-/** @throws Fault control/full */
+/** Returns the outcome unless the store was full. @throws Fault control/full */
 export function unlessFull(outcome: Outcome): Exclude<Outcome, { kind: 'full' }> {
   if (outcome.kind !== 'full') return outcome
   throw new Fault(

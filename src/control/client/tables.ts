@@ -1,16 +1,16 @@
 /**
- * What a cluster keeps in its control store, on any engine:
- *   config/settings/ROLE/FLAG   an option of all processes of a role
- *   config/generations/N        the feed of a generation, and the settings that its first record gets
- *   config/generation           the number of the generation that starting processes join
- *   keys/NAME                   an API key (api-keys.ts)
+ * The cluster configuration in the control store. The key layout is the same on Raft and etcd:
+ * - `config/settings/ROLE/FLAG`: an option for all processes of a role
+ * - `config/generations/N`: the feed of a generation, and the settings for its first record
+ * - `config/generation`: the number of the generation that starting processes join
+ * - `keys/NAME`: an API key (api-keys.ts)
  */
 import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
 import type { Control, Item } from '#control/control.ts'
 import { boundedString, findProblem, integer } from '#lib/schema.ts'
 
-/** One list reads all of it at one revision. */
+/** Prefix of the whole configuration, so that one list request reads it at a single revision. */
 export const CONFIG = 'config/'
 export const SETTINGS = `${CONFIG}settings/`
 const GENERATIONS = `${CONFIG}generations/`
@@ -18,7 +18,7 @@ const CURRENT = `${CONFIG}generation`
 
 export interface GenerationPlan {
   readonly feed: string
-  /** Replicas never read it here. A master writes it into the first record of the feed. */
+  /** A master copies this into the feed's first record. Replicas read it only from there. */
   readonly agree?: number | undefined
 }
 
@@ -29,14 +29,17 @@ export interface Generations {
 
 const planShape = v.strictObject({ feed: boundedString(1, 4_096), agree: v.optional(integer(1)) })
 
-/** The values below a prefix, by the rest of their keys. */
+/** Returns the values of all keys under `prefix`, each paired with the rest of its key. */
 export function below(prefix: string, items: readonly Item[]): [name: string, value: string][] {
   return items
     .filter(({ key }) => key.startsWith(prefix))
     .map(({ key, value }) => [key.slice(prefix.length), value])
 }
 
-/** Leaves out a row that is no plan, and fields of a later release: neither may stop processes that do not need them. */
+/**
+ * Extracts the generations from the items under `config/`. Invalid rows and fields from a later release are
+ * skipped, so that they cannot stop processes that do not need them.
+ */
 export function generationsIn(config: readonly Item[]): Generations {
   const current = config.find(({ key }) => key === CURRENT)?.value
   const plans = below(GENERATIONS, config).flatMap(([name, value]) => {
@@ -60,7 +63,12 @@ function planIn(value: string): GenerationPlan | undefined {
   }
 }
 
-/** Gives its number. The first generation becomes the current one. A plan never changes. @throws Fault control/* */
+/**
+ * Registers a new generation and returns its number. The first generation also becomes the current one. A
+ * plan is immutable once added.
+ *
+ * @throws Fault control/*
+ */
 export async function addGeneration(control: Control, plan: GenerationPlan): Promise<number> {
   const { current, plans } = generationsIn((await control.list(CONFIG)).items)
   const wrong = findProblem(planShape, plan)
@@ -74,11 +82,15 @@ export async function addGeneration(control: Control, plan: GenerationPlan): Pro
     puts,
     puts.map(({ key }) => ({ key, revision: 0 })),
   )
-  if (kind !== 'done') throw conflict(`another operator has just added the generation ${number}`)
+  if (kind !== 'done') throw conflict(`another operator added generation ${number} concurrently: try again`)
   return number
 }
 
-/** @throws Fault control/* */
+/**
+ * Makes generation `number` the one that starting processes join.
+ *
+ * @throws Fault control/invalid if it does not exist, or another control/* Fault
+ */
 export async function useGeneration(control: Control, number: number): Promise<void> {
   const plan = await control.get(GENERATIONS + number)
   const written =

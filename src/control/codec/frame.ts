@@ -1,7 +1,9 @@
 /**
- * A message at the door `control`. Most are text: a line with the JSON `[id, content]`, and further lines for
- * the data of entries. A chunk of a snapshot is a zero byte, the id as u32 (little-endian), and its bytes.
- * An answer has the id of its request. The id 0 marks what members tell each other without an answer.
+ * Message framing of the `control` service.
+ *
+ * Most messages are text: one line with the JSON `[id, content]`, then one line for each entry's data. A
+ * snapshot chunk is binary: a zero byte, the id as a little-endian u32, and the chunk. A response carries the
+ * id of its request. Id 0 marks one-way messages between members.
  */
 import { concatBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -21,7 +23,11 @@ export function encodeControlFrame({ id, content, lines = [] }: ControlFrame): U
   return utf8([JSON.stringify([id, content]), ...lines].join('\n'))
 }
 
-/** The content does not share the memory of `bytes`. @throws Fault door/protocol */
+/**
+ * Decodes a message. The content does not share memory with `bytes`.
+ *
+ * @throws Fault door/protocol
+ */
 export function decodeControlFrame(bytes: Uint8Array): ControlFrame {
   try {
     if (bytes[0] === 0) {
@@ -30,9 +36,9 @@ export function decodeControlFrame(bytes: Uint8Array): ControlFrame {
     }
     const lines = fromUtf8(bytes).split('\n')
     const [id, content] = JSON.parse(lines.shift() ?? '') as [number, unknown]
-    if (!Number.isInteger(id)) throw new TypeError('it has no id')
+    if (!Number.isInteger(id)) throw new TypeError('message has no id')
     return { id, content, lines }
   } catch (cause) {
-    throw new Fault('door/protocol', 'a message at the door of the control store is malformed', {}, { cause })
+    throw new Fault('door/protocol', 'malformed control store message', {}, { cause })
   }
 }

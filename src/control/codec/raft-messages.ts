@@ -1,4 +1,7 @@
-/** What members of the control store tell each other: Raft's messages, and the manifest beside a snapshot. */
+/**
+ * Encodes and validates the messages between members of the control store: Raft messages, and the manifest
+ * that accompanies a snapshot.
+ */
 import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
 import { findProblem, integer, matching, strictVariants } from '#lib/schema.ts'
@@ -19,20 +22,25 @@ export interface SnapshotFile {
 export interface Manifest {
   readonly mark: SnapshotMark
   readonly revision: number
-  /** Of removed members too, so that no id is used twice. */
+  /** Includes removed members, so that no id is ever reused. */
   readonly addresses: readonly MemberAddress[]
-  /** A full one, then increments, in the order of a restore. Names and folder listings never decide it. */
+  /**
+   * One full file, then increments, in restore order. The order never depends on names or directory listings.
+   */
   readonly files: readonly SnapshotFile[]
 }
 
 export interface Letter {
   readonly message: Message
-  /** Of the sender, once it knows it. */
+  /** The sender's address, once the sender has learned it. */
   readonly address: string | undefined
   readonly manifest?: Manifest
 }
 
-/** A name from another member can therefore not leave the folder. */
+/**
+ * Valid snapshot file names. The pattern keeps a name sent by another member from escaping the data
+ * directory.
+ */
 export const SNAPSHOT_NAME = /^snapshot-\d{1,16}-[0-9a-f]{16}\.(full|increment)$/
 export const addressShape = matching(
   'HOST:PORT or unix:PATH',
@@ -95,15 +103,20 @@ export function frameOf(letter: Letter): ControlFrame {
   return { id: TOLD, content: withBody(letter, { ...body, entries }), lines }
 }
 
-/** @param sender as its greeting named it. @throws Fault door/protocol */
+/**
+ * Decodes and validates a message from another member.
+ *
+ * @param sender the member id from the connection's handshake
+ * @throws Fault door/protocol
+ */
 export function readLetter({ content, lines = [] }: ControlFrame, sender: number | undefined): Letter {
   const wrong = findProblem(letterShape, content)
   if (wrong !== undefined) throw malformed(wrong)
   const letter = content as Letter
   const { from, body } = letter.message
-  if (from !== sender) throw malformed(' names another sender')
+  if (from !== sender) throw malformed(' has a sender that does not match the handshake')
   if ((body.kind === 'snapshot') !== (letter.manifest !== undefined))
-    throw malformed(' must have a manifest with a snapshot, and only then')
+    throw malformed(' must carry a manifest if and only if it is a snapshot')
   if (body.kind !== 'append') return letter
   const hasGap = body.entries.some(({ index }, i) => index !== body.previous.index + 1 + i)
   if (hasGap || lines.length !== body.entries.length) throw malformed(' lacks an entry or its data')
@@ -115,5 +128,5 @@ function withBody(letter: Letter, body: Body): Letter {
 }
 
 function malformed(what: string): Fault {
-  return new Fault('door/protocol', `a member's letter${what}`)
+  return new Fault('door/protocol', `Raft message${what}`)
 }

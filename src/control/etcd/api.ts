@@ -1,4 +1,7 @@
-/** Calls of etcd's JSON API. It writes bytes as base64 and 64-bit numbers as texts, and leaves out empty fields. */
+/**
+ * Low-level client of etcd's JSON API, with failover between members. The API encodes bytes as base64 and
+ * 64-bit integers as strings, and omits empty fields.
+ */
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -10,7 +13,7 @@ export interface EtcdPair {
   readonly mod_revision: string
 }
 
-/** The fields that Drover reads, of all kinds of answers. */
+/** The fields that Drover reads, across all response types. */
 export interface EtcdAnswer {
   readonly header?: { readonly revision: string }
   readonly kvs?: readonly EtcdPair[]
@@ -22,13 +25,13 @@ export interface EtcdAnswer {
   readonly compact_revision?: string
 }
 
-/** Status codes of gRPC. */
+/** gRPC status codes. */
 export const [NOT_FOUND, UNAVAILABLE] = [5, 14]
 const EXHAUSTED = 8
 const [CANCELLED, UNKNOWN, DEADLINE, INTERNAL] = [1, 2, 4, 13]
 const PASSING = [CANCELLED, UNKNOWN, DEADLINE, EXHAUSTED, INTERNAL, UNAVAILABLE]
 
-/** Every member of etcd takes every call. So this client stays with one until it fails. */
+/** Any etcd member accepts any call, so this client sticks to one member until it fails. */
 export class EtcdApi {
   readonly #addresses: readonly string[]
   readonly #parts: { readonly gateway: EtcdGateway; readonly clock: Clock }
@@ -40,24 +43,29 @@ export class EtcdApi {
     this.#parts = parts
   }
 
-  /** Grows whenever the client moves on to the next member. */
+  /** Number of times that the client has moved on to the next member. */
   get turn(): number {
     return this.#turn
   }
 
-  /** One attempt. Undefined if it names a lease that has ended. @throws Fault net/*, control/no-leader, control/full, control/etcd */
+  /**
+   * Makes one attempt at a call.
+   *
+   * @returns the response, or undefined if the call refers to a lease that has ended.
+   * @throws Fault net/*, control/no-leader, control/full, control/etcd
+   */
   async call(path: string, body: object, timeoutMs: number): Promise<EtcdAnswer | undefined> {
     const [stop, turn] = [new AbortController(), this.#turn]
     const timer = this.#parts.clock.after(timeoutMs, () => stop.abort())
     try {
       const answers: (EtcdAnswer | undefined)[] = []
       for await (const answer of this.stream(path, body, stop.signal)) answers.push(answer)
-      if (answers.length === 0) throw new Fault('net/lost', 'etcd ended a call without an answer')
+      if (answers.length === 0) throw new Fault('net/lost', 'etcd ended the call without a response')
       return answers[0]
     } catch (thrown) {
       if (turn === this.#turn) this.#turn++
       if (faultCode(thrown) === 'net/response-too-large')
-        throw new Fault('control/too-many', 'the list is too long: ask for a longer prefix')
+        throw new Fault('control/too-many', 'the list is too long: use a longer prefix')
       throw thrown
     } finally {
       timer.cancel()
@@ -65,7 +73,7 @@ export class EtcdApi {
   }
 
   async *stream(path: string, body: object, signal: AbortSignal): AsyncGenerator<EtcdAnswer | undefined> {
-    if (this.#isClosed) throw new Fault('scope/closed', 'the client of the control store is closed')
+    if (this.#isClosed) throw new Fault('scope/closed', 'control store client is closed')
     const address = this.#addresses[this.#turn % this.#addresses.length] as string
     for await (const document of this.#parts.gateway.post(address, { path, body }, signal))
       yield answerIn(document, address)
@@ -77,14 +85,14 @@ export class EtcdApi {
   }
 }
 
-/** A stream wraps its answers in `result`, and its errors in `error`. */
+/** Unwraps a response document. Streams wrap responses in `result` and errors in `error`. */
 function answerIn(document: unknown, address: string): EtcdAnswer | undefined {
   const wrapped = (document ?? {}) as { result?: object; error?: object }
   const answer: EtcdAnswer & { code?: number; message?: string } = wrapped.result ?? wrapped.error ?? wrapped
   if (answer.header !== undefined) return answer
-  const { code = 0, message = 'an answer that is not that of etcd 3.6' } = answer
+  const { code = 0, message = 'unexpected response, expected the format of etcd 3.6' } = answer
   if (code === NOT_FOUND && message.includes('lease')) return undefined
-  const said = `${address} says: ${message}`
+  const said = `etcd at ${address} returned an error: ${message}`
   if (message.includes('space exceeded')) throw new Fault('control/full', said)
   throw PASSING.includes(code) ? new Fault('control/no-leader', said) : new Fault('control/etcd', said)
 }
@@ -96,21 +104,21 @@ export function toEtcd(text: string): string {
   return btoa(latin1(text))
 }
 
-/** @throws Fault control/etcd */
+/** Decodes a base64 key or value. @throws Fault control/etcd if it is not UTF-8 */
 export function fromEtcd(base64 = ''): string {
   try {
     return fromUtf8(Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0)))
   } catch (cause) {
     throw new Fault(
       'control/etcd',
-      "another program has written bytes that are no UTF-8 among Drover's keys",
+      "invalid UTF-8 in etcd: another program has written to Drover's keys",
       {},
       { cause },
     )
   }
 }
 
-/** All keys with a prefix. UTF-8 never has the byte 255. */
+/** Returns the etcd range of all keys with a prefix. Byte 255 never occurs in UTF-8, so it ends the range. */
 export function rangeOf(prefix: string): { key: string; range_end: string } {
   return { key: toEtcd(prefix), range_end: btoa(`${latin1(prefix)}\xff`) }
 }

@@ -1,4 +1,7 @@
-/** The Control port on an etcd. It has linearizable reads and reads of any state; the three kinds between are linearizable. */
+/**
+ * The `Control` interface on etcd. etcd offers only linearizable and serializable reads: `any` uses the
+ * latter, and all other consistency levels are linearizable.
+ */
 import { controlLimits } from '#control/client/limits.ts'
 import { checkCommand, checkRequest, tooMany } from '#control/client/requests.ts'
 import { type Patience, retry, type RetryParts } from '#control/client/retry.ts'
@@ -10,7 +13,10 @@ import { EtcdApi, type EtcdPair, fromEtcd, rangeOf, toEtcd } from './api.ts'
 import { watchEtcd } from './watch.ts'
 import { etcdEngine, grantOnce } from './writes.ts'
 
-/** @param options all of Drover's keys lie below `namespace/` */
+/**
+ * Creates a control store client that is backed by etcd. All of Drover's keys are stored under
+ * `options.namespace` followed by a slash.
+ */
 export function openEtcdControl(
   options: Patience & { readonly addresses: readonly string[]; readonly namespace: string },
   parts: RetryParts & { readonly gateway: EtcdGateway },
@@ -62,7 +68,7 @@ export function openEtcdControl(
     async renew(lease) {
       checkCommand({ kind: 'renew', lease })
       return retry(options, parts, async (timeoutMs) => {
-        // A renewal does not pass through etcd's log. After a read that does ask a quorum, no deposed leader answers it.
+        // A renewal bypasses etcd's log. A linearizable read first ensures that no deposed leader serves it.
         await api.call('kv/range', { key: toEtcd(spaces.keys) }, timeoutMs)
         return Number((await api.call('lease/keepalive', { ID: lease }, timeoutMs))?.TTL) > 0
       })

@@ -1,4 +1,7 @@
-/** A watch on etcd: one stream at a time, which goes on at the next member from the last revision that it gave. */
+/**
+ * Watches a prefix on etcd. One stream is open at a time; after a failure, the watch resumes on the next
+ * member from the last revision that it delivered.
+ */
 import { LONG_POLL_MS } from '#control/client/limits.ts'
 import { willPass } from '#control/client/retry.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
@@ -13,7 +16,11 @@ interface WatchParts {
   readonly clock: Clock
 }
 
-/** @throws Fault control/too-old, control/other-store, control/etcd */
+/**
+ * Yields the events under `prefix` after revision `after`, until the signal is aborted.
+ *
+ * @throws Fault control/too-old, control/other-store, control/etcd
+ */
 export async function* watchEtcd(
   { prefix, after }: { prefix: string; after: number },
   parts: WatchParts,
@@ -33,9 +40,9 @@ export async function* watchEtcd(
             `etcd has compacted the changes after revision ${after}: list the keys, and watch from there`,
           )
         if (answer === undefined || answer.canceled)
-          throw new Fault('control/etcd', 'etcd has cancelled the watch: check the rights of this client')
+          throw new Fault('control/etcd', "etcd cancelled the watch: check this client's permissions")
         if (answer.created) continue
-        // Without events the answer says that there were none up to its revision.
+        // A response without events is a progress notification: nothing changed up to its revision.
         after = Math.max(after, Number(answer.events?.at(-1)?.kv.mod_revision ?? answer.header?.revision))
         if (answer.events !== undefined) yield answer.events
       }
@@ -48,7 +55,7 @@ export async function* watchEtcd(
       if ((await probing) === 'wentBack')
         throw new Fault(
           'control/other-store',
-          `etcd has not reached the revision ${after} of this watch: it was restored or founded again`,
+          `etcd is behind this watch's revision ${after}: it was restored or recreated`,
         )
     } finally {
       stop.abort()
@@ -57,8 +64,9 @@ export async function* watchEtcd(
 }
 
 /**
- * A member that is cut off or stopped keeps its streams open and silent. So does an etcd that is asked for a
- * future revision. Resolves when a read fails, or shows an older revision than the watch has seen.
+ * Detects a dead watch. A partitioned or paused member keeps its streams open and silent, and so does an etcd
+ * that was given a future revision. Resolves when a read fails, or returns a revision older than the watch
+ * has seen.
  */
 async function probe(
   prefix: string,

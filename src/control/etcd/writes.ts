@@ -1,6 +1,7 @@
 /**
- * Exactly once on etcd. A session is a key that holds its last number and outcome. One transaction compares that
- * number, writes, and stores the new number. So a repeated or late request changes nothing.
+ * Exactly-once writes on etcd. A session is a key that holds its last sequence number and outcome. A single
+ * transaction compares that number, applies the write and stores the new number, so a repeated or delayed
+ * request changes nothing.
  */
 import type { Command, Outcome } from '#control/client/requests.ts'
 import type { RetryParts } from '#control/client/retry.ts'
@@ -16,7 +17,10 @@ const SESSION_TTL_MS = 600_000
 /** Prefixes of etcd's keys. */
 export type Spaces = Record<'keys' | 'sessions', string>
 
-/** Each attempt takes a new id. The lease of a lost attempt has no keys, and runs out. */
+/**
+ * Makes one attempt to grant a lease. Each attempt uses a new id: the lease of a lost attempt has no keys and
+ * simply expires.
+ */
 export async function grantOnce(
   api: EtcdApi,
   random: Random,
@@ -89,7 +93,7 @@ function transactionOf({ puts, guards = [] }: Command & { kind: 'write' }, space
   }
 }
 
-/** etcd compares values as bytes. */
+/** Pads a number with zeros, because etcd compares values as bytes. */
 function padded(number: number): string {
   return String(number).padStart(16, '0')
 }

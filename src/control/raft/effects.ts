@@ -1,25 +1,34 @@
-/** What a driver must do after some steps. The order of the fields is the contract of durability. */
+/**
+ * The output of the Raft state machine: what its driver must send, persist and apply. The driver must handle
+ * the fields in their numbered order, which guarantees durability.
+ */
 import type { Entry, EntryId, HardState, Message, SnapshotMark } from './messages.ts'
 import type { Raft, ReadPoint } from './state.ts'
 
 export interface Effects {
-  /** 1. May leave at once: a leader writes its disk while its followers write theirs (thesis §10.2.1). */
+  /** 1. May be sent immediately: a leader writes to disk in parallel with its followers (thesis §10.2.1). */
   readonly send: readonly Message[]
-  /** 2. Replaces the state machine and the whole log, after all earlier writes. */
+  /** 2. A snapshot that replaces the state machine and the whole log, after all earlier writes. */
   readonly install: SnapshotMark | undefined
-  /** 3. Stored with `hardState`, both or neither. An entry replaces the one of its index and all after it. */
+  /** 3. Stored atomically with `hardState`. An entry replaces the one at its index and all later ones. */
   readonly entries: readonly Entry[]
   /** Undefined if it has not changed. */
   readonly hardState: HardState | undefined
-  /** False if only the commit index has changed. It may then wait for the next write. */
+  /** False if only the commit index has changed, which can wait for the next write. */
   readonly mustSync: boolean
-  /** 4. Leave when this write and all earlier ones are durable. The driver steps those to the member itself. */
+  /**
+   * 4. Sent once this write and all earlier ones are durable. The driver passes messages addressed to this
+   *   member back to `step`.
+   */
   readonly afterSync: readonly Message[]
-  /** 5. The driver then steps this event. */
+  /** 5. The driver then passes this event to `step`. */
   readonly receipt: Receipt | undefined
-  /** 6. Committed. The driver applies them and steps `applied`. With `background` storage it need not wait. */
+  /**
+   * 6. Committed entries. The driver applies them and reports `applied`. With `background` storage it need
+   *   not wait for the write.
+   */
   readonly apply: readonly Entry[]
-  /** 7. Each is answered when its index is applied. */
+  /** 7. Confirmed reads, each of which may be served once its index is applied. */
   readonly reads: readonly ReadPoint[]
 }
 
@@ -30,7 +39,11 @@ export interface Receipt {
   readonly installed: SnapshotMark | undefined
 }
 
-/** Gives each effect once; undefined if there is none. */
+/**
+ * Drains the effects that have accumulated since the last call, like `Ready` in etcd's Raft.
+ *
+ * @returns the effects, each exactly once, or undefined if there are none.
+ */
 export function takeEffects(raft: Raft): Effects | undefined {
   const { log, options, term, vote } = raft
   const { send, afterSync, reads, install } = raft.out
@@ -58,7 +71,8 @@ export function takeEffects(raft: Raft): Effects | undefined {
 
 export function onStored(raft: Raft, { term, last, installed }: Receipt): void {
   if (installed?.index === raft.snapshot.index) raft.isInstalling = false
-  // Since an older term the entry may have been replaced and put back, and those writes may still be under way.
+  // Ignore events from an older term: the entry may have been replaced and restored since, with those writes
+  // still in flight.
   if (last === undefined || term !== raft.term || !raft.log.has(last)) return
   raft.log.stored = Math.max(raft.log.stored, last.index)
 }

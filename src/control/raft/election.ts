@@ -1,4 +1,4 @@
-/** Elections (paper §5.2, §5.4.1), with a trial before the term rises (thesis §9.6). */
+/** Leader election (Raft paper §5.2, §5.4.1) with PreVote (thesis §9.6). */
 import { type MemberId, membersOf, NO_MEMBER, seatOf, tally } from './membership.ts'
 import type { BodyOf, Message } from './messages.ts'
 import { lead } from './replication.ts'
@@ -30,7 +30,10 @@ function askForVotes(raft: Raft, kind: Request['kind'], cause: 'timeout' | 'tran
   }
 }
 
-/** A learner votes too: it may have been promoted without knowing it yet. */
+/**
+ * Handles a vote or pre-vote request. Learners vote too, because a learner may not have seen its own
+ * promotion yet.
+ */
 export function onVoteRequest(raft: Raft, { from, term }: Message, request: Request): void {
   if (term < raft.term) {
     if (request.kind === 'preVote') reply(raft, from, request, undefined)
@@ -49,7 +52,10 @@ export function onVoteRequest(raft: Raft, { from, term }: Message, request: Requ
   raft.elapsedTicks = 0
 }
 
-/** A member that has just heard a leader ignores candidates (thesis §4.2.3, §6.4.1). */
+/**
+ * Checks for an active leader lease: a member that was recently contacted by a leader ignores candidates
+ * (thesis §4.2.3, §6.4.1).
+ */
 function isLoyal({ options, leader, elapsedTicks, loyalTicks, term }: Raft, asked: number): boolean {
   if (options.leaseMs > 0 && loyalTicks > 0) return true
   return options.checksQuorum && asked > term && leader !== NO_MEMBER && elapsedTicks < options.electionTicks
@@ -70,20 +76,22 @@ export function onVoteReply(
   const isTrial = role.kind === 'preCandidate'
   if (isTrial !== (body.kind === 'preVoteReply')) return
   if (isTrial && body.isGranted && term !== raft.term + 1) return
-  // A request leaves before the sync. An earlier life may have asked in this term, with entries that it then lost.
+  // Requests are sent before the sync, so this reply may be for a previous incarnation that campaigned in the
+  // same term with entries that it then lost.
   if (!log.has(body.last)) return
   role.votes.set(from, body.isGranted)
   const outcome = tally(raft.membership, role.votes)
   if (outcome === 'lost') become(raft, { kind: 'follower' })
-  // The candidate's own vote proves that its term is on its disk.
+  // The candidate's own vote proves that its term is durable.
   if (outcome !== 'won' || !role.votes.has(raft.options.id)) return
   if (isTrial) askForVotes(raft, 'vote', 'timeout')
   else lead(raft)
 }
 
 /**
- * A removed leader may have the longest log and be the only member that knows of its removal. It refuses every
- * vote and never campaigns. So a candidate learns committed changes of membership from refusals.
+ * Commits membership changes that a rejected vote reveals as committed. A removed leader may have the longest
+ * log and be the only member that has seen its removal commit. It rejects every vote and never campaigns, so
+ * candidates must learn of the change from its rejections.
  */
 export function learnFromRefusal(raft: Raft, { committed }: BodyOf<'voteReply' | 'preVoteReply'>): void {
   const { log } = raft

@@ -1,4 +1,7 @@
-/** A follower's answers to the leader of its term (paper §5.3, §7). */
+/**
+ * Raft follower: handles appends, heartbeats and snapshots from the leader of the current term (paper §5.3,
+ * §7).
+ */
 import { assert } from '#lib/assert.ts'
 import { Log } from './log.ts'
 import type { MemberId } from './membership.ts'
@@ -10,7 +13,7 @@ export function follow(
   leader: MemberId,
   body: BodyOf<'append' | 'heartbeat' | 'snapshot'>,
 ): void {
-  assert(raft.role.kind !== 'leader', 'a term has one leader')
+  assert(raft.role.kind !== 'leader', 'a term must have only one leader')
   if (raft.role.kind !== 'follower') become(raft, { kind: 'follower' })
   raft.leader = leader
   raft.elapsedTicks = 0
@@ -23,7 +26,7 @@ function onAppend({ log }: Raft, { previous, entries, commit }: BodyOf<'append'>
   if (previous.index < log.commit) return { kind: 'appended', index: log.commit }
   if (!log.has(previous))
     return { kind: 'mismatch', index: previous.index, hint: log.lastPossibleMatch(previous) }
-  // A late append must not cut off what a newer one has brought.
+  // A delayed append must not truncate entries from a newer one.
   for (const entry of entries) if (!log.has(entry)) log.put(entry)
   const index = previous.index + entries.length
   log.commitTo(Math.min(commit, index))
@@ -37,7 +40,7 @@ function onHeartbeat(raft: Raft, { commit, round, sentMs, cause }: BodyOf<'heart
 }
 
 function onSnapshot(raft: Raft, { mark }: BodyOf<'snapshot'>): Body {
-  // The entries after a matching one stay: the leader may have counted them.
+  // Keep the entries after a matching one, because the leader may have counted them.
   if (raft.log.has(mark)) raft.log.commitTo(mark.index)
   if (mark.index > raft.log.commit) {
     raft.log = new Log(mark, [])

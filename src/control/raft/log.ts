@@ -1,8 +1,11 @@
-/** The entries after the last compaction, in memory, and how far the disk and the state machine have followed. */
+/**
+ * The in-memory Raft log: the entries since the last compaction, with the stored, committed and applied
+ * indexes.
+ */
 import { assert } from '#lib/assert.ts'
 import type { Entry, EntryId } from './messages.ts'
 
-/** Counted for each entry beside its data, so that a limit in bytes also bounds empty entries. */
+/** Overhead counted for each entry on top of its data, so that a byte limit also bounds empty entries. */
 const ENTRY_BYTES = 32
 
 export function bytesOf(entries: readonly Pick<Entry, 'data'>[]): number {
@@ -12,11 +15,11 @@ export function bytesOf(entries: readonly Pick<Entry, 'data'>[]): number {
 export class Log {
   #base: EntryId
   #entries: Entry[]
-  /** The last index that the driver was told to store, and the last one that it has stored. */
+  /** The last index handed to the driver for storing, and the last one that it has stored. */
   storing: number
   stored: number
   commit: number
-  /** The last index that the driver was told to apply, and the last one that it has applied. */
+  /** The last index handed to the driver for applying, and the last one that it has applied. */
   applying: number
   applied: number
 
@@ -40,7 +43,7 @@ export class Log {
     return index === this.#base.index ? this.#base.term : this.#entries[index - this.#base.index - 1]?.term
   }
 
-  /** The term is 0 where the log does not know it. */
+  /** Returns the index with its term, which is 0 if the index is outside the log. */
   idAt(index: number): EntryId {
     return { index, term: this.termAt(index) ?? 0 }
   }
@@ -49,12 +52,14 @@ export class Log {
     return this.termAt(index) === term
   }
 
-  /** The entries above `after` and up to `last`. The first one may exceed `bytesMax`. */
+  /**
+   * Returns the entries in `(after, last]`, up to `bytesMax`. The first one is included even if it is larger.
+   */
   between(after: number, last: number, bytesMax = Number.POSITIVE_INFINITY): Entry[] {
     const taken: Entry[] = []
     for (let index = after, bytes = 0; index < last; index++) {
       const entry = this.#entries[index - this.#base.index]
-      assert(entry !== undefined, 'only entries of the log are read')
+      assert(entry !== undefined, 'index must be within the log')
       bytes += ENTRY_BYTES + entry.data.length
       if (bytes > bytesMax && taken.length > 0) break
       taken.push(entry)
@@ -62,17 +67,20 @@ export class Log {
     return taken
   }
 
-  /** The last entry that may match a log which has `other`. Terms never fall, so higher ones cannot (§5.3). */
+  /**
+   * Finds the last entry that may match a log containing `other`. Terms never decrease, so entries with a
+   * higher term cannot match (paper §5.3).
+   */
   lastPossibleMatch(other: EntryId): EntryId {
     let index = Math.min(other.index, this.lastIndex)
     while ((this.termAt(index) ?? 0) > other.term) index--
     return this.idAt(index)
   }
 
-  /** Replaces the entry of that index and all after it. */
+  /** Appends an entry, replacing the one at its index and all later ones. */
   put(entry: Entry): void {
-    assert(entry.index > this.commit, 'a committed entry is never replaced')
-    assert(entry.index <= this.lastIndex + 1, 'the log has no gap')
+    assert(entry.index > this.commit, 'a committed entry must not be replaced')
+    assert(entry.index <= this.lastIndex + 1, 'an entry must not leave a gap in the log')
     this.#entries.length = entry.index - this.#base.index - 1
     this.storing = Math.min(this.storing, this.lastIndex)
     this.stored = Math.min(this.stored, this.lastIndex)
@@ -80,13 +88,13 @@ export class Log {
   }
 
   commitTo(index: number): void {
-    assert(index <= this.lastIndex, 'only entries of the log are committed')
+    assert(index <= this.lastIndex, 'commit index must be within the log')
     this.commit = Math.max(this.commit, index)
   }
 
   dropUpTo(index: number): void {
     if (index <= this.#base.index) return
-    assert(index <= this.applied, 'only applied entries are dropped')
+    assert(index <= this.applied, 'only applied entries may be compacted')
     const base = this.idAt(index)
     this.#entries = this.#entries.slice(index - this.#base.index)
     this.#base = base

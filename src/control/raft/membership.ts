@@ -1,21 +1,22 @@
 /**
- * Who votes, and how that changes (thesis §4). A direct change adds or removes one voter. A larger change
- * passes through a joint membership, in which each decision needs a majority of the old and of the new voters.
+ * Raft membership changes and quorum arithmetic (thesis §4). A direct change adds or removes one voter. A
+ * larger change goes through joint consensus, in which every decision needs a majority of both the old and
+ * the new voters.
  */
 import { countVotes, reachedByMajority } from '#lib/quorum.ts'
 
-/** A whole number from 1 on. */
+/** A positive integer. */
 export type MemberId = number
 export const NO_MEMBER: MemberId = 0
 
-/** Each list ascends. */
+/** The members of a Raft cluster. Each list is sorted in ascending order. */
 export interface Membership {
   readonly voters: readonly MemberId[]
-  /** The old voters of a joint membership; else empty. */
+  /** The old voters during joint consensus; otherwise empty. */
   readonly outgoing: readonly MemberId[]
-  /** They get the log and have no vote, unless they are still in `outgoing`. */
+  /** Learners receive the log but have no vote, unless they are still in `outgoing`. */
   readonly learners: readonly MemberId[]
-  /** The leader ends this joint membership without being asked. */
+  /** If true, the leader leaves joint consensus automatically. */
   readonly leavesByItself: boolean
 }
 
@@ -27,15 +28,15 @@ export interface Seat {
 }
 
 export interface MembershipChange {
-  /** `through` enters a joint membership that ends by itself. After `enter` a `leave` must follow. */
+  /** `through` enters joint consensus and leaves it automatically. `enter` must be followed by a `leave`. */
   readonly way: 'direct' | 'through' | 'enter' | 'leave'
-  /** The last seat of a member counts. */
+  /** If a member is listed more than once, its last assignment wins. */
   readonly seats: readonly Seat[]
 }
 
 export type ChangeRefusal = 'joint' | 'notJoint' | 'noOldVoter' | 'noVoter' | 'severalVoters'
 
-/** The membership after a change, or the reason why the change is not safe. */
+/** Returns the membership after a change, or the reason why the change is unsafe. */
 export function changed(before: Membership, { way, seats }: MembershipChange): Membership | ChangeRefusal {
   const isJoint = before.outgoing.length > 0
   if (way === 'leave') return isJoint ? { ...before, outgoing: [], leavesByItself: false } : 'notJoint'
@@ -52,6 +53,7 @@ export function changed(before: Membership, { way, seats }: MembershipChange): M
   return moved.length > 1 ? 'severalVoters' : { ...before, voters, learners }
 }
 
+/** Returns the ids of all voters, outgoing voters and learners, in ascending order and without duplicates. */
 export function membersOf({ voters, outgoing, learners }: Membership): MemberId[] {
   return ascending([...voters, ...outgoing, ...learners])
 }
@@ -63,12 +65,15 @@ export function seatOf({ voters, outgoing, learners }: Membership, id: MemberId)
 
 type Voters = Pick<Membership, 'voters' | 'outgoing'>
 
-/** The highest value that a quorum has reached: an index, a round of heartbeats or a time. */
+/** Returns the highest value that a quorum has reached, such as an index, a heartbeat round or a time. */
 export function reachedByQuorum({ voters, outgoing }: Voters, reached: (id: MemberId) => number): number {
   return Math.min(reachedByMajority(voters, reached), reachedByMajority(outgoing, reached))
 }
 
-/** An election is lost when even the yes of all silent voters would not win it. */
+/**
+ * Counts the votes of an election. It is lost once it could not be won even if all outstanding votes were
+ * granted.
+ */
 export function tally(
   { voters, outgoing }: Voters,
   votes: ReadonlyMap<MemberId, boolean>,

@@ -1,4 +1,7 @@
-/** What members store and send. Messages may be lost, repeated, delayed and reordered. */
+/**
+ * Types of Raft's log entries, persistent state and messages. Messages may be lost, duplicated, delayed and
+ * reordered.
+ */
 import type { MemberId, Membership, MembershipChange } from './membership.ts'
 
 export interface EntryId {
@@ -7,12 +10,12 @@ export interface EntryId {
 }
 
 export interface Entry extends EntryId {
-  /** Raft does not read it. The first entry of a leader has an empty one. */
+  /** Opaque to Raft. Empty in a leader's first entry. */
   readonly data: string
   readonly change?: MembershipChange
 }
 
-/** The last entry that a snapshot covers. The driver keeps and moves the content. */
+/** Identifies the last entry that a snapshot covers. The driver stores and transfers the content. */
 export interface SnapshotMark extends EntryId {
   readonly membership: Membership
 }
@@ -24,12 +27,12 @@ export interface HardState {
 }
 
 export type Body =
-  /** A `preVote` names the term that its sender would begin (thesis §9.6). */
+  /** A `preVote` carries the term that its sender would start (thesis §9.6). */
   | { readonly kind: 'vote' | 'preVote'; readonly last: EntryId; readonly isTransfer: boolean }
   | {
       readonly kind: 'voteReply' | 'preVoteReply'
       readonly isGranted: boolean
-      /** The candidate's last entry, as its request named it. */
+      /** The candidate's last entry, echoed from its request. */
       readonly last: EntryId
       /** The voter's last committed entry. */
       readonly committed: EntryId
@@ -50,7 +53,7 @@ export type Body =
       readonly sentMs: number
       readonly cause: 'tick' | 'read'
     }
-  /** The follower elects no other leader before `loyalUntilMs` of the leader's clock. */
+  /** The follower will not elect another leader before `leaseUntilMs` on the leader's clock. */
   | {
       readonly kind: 'heartbeatReply'
       readonly round: number

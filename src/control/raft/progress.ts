@@ -1,9 +1,9 @@
-/** What a leader knows of one member's log, and how much it may send there (thesis §10.2.2). */
+/** The leader's replication progress and flow control for each member (Raft thesis §10.2.2). */
 
 export type Flow =
-  /** The end of the common log is unknown: one append at a time. */
+  /** The last matching index is unknown, so one append is sent at a time. */
   | { readonly kind: 'probing' }
-  /** Appends follow each other without waiting for their answers. */
+  /** Appends are pipelined without waiting for their responses. */
   | { readonly kind: 'streaming'; inFlight: { readonly last: number; readonly bytes: number }[] }
   | { readonly kind: 'snapshot'; readonly index: number }
 
@@ -12,12 +12,12 @@ export interface Progress {
   match: number
   next: number
   flow: Flow
-  /** No append leaves until the member answers one, or answers a heartbeat. */
+  /** If set, no append is sent until the member responds to an append or a heartbeat. */
   isWaiting: boolean
-  /** The member has answered since the last check of the quorum. */
+  /** True if the member has responded since the last quorum check. */
   isActive: boolean
   toldCommit: number
-  /** Both from its newest answer to a heartbeat. */
+  /** This field and the next come from the member's latest heartbeat reply. */
   round: number
   loyalUntilMs: number
 }
@@ -40,7 +40,10 @@ export function unknownProgress(next: number): Progress {
   }
 }
 
-/** The progress of each of `members`. A new member is first offered the last entry, and counts as active. */
+/**
+ * Returns the progress of each of `members`. A new member is first probed with the last entry, and counts as
+ * active.
+ */
 export function seated(
   known: ReadonlyMap<number, Progress>,
   members: readonly number[],

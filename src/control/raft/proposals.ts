@@ -1,6 +1,7 @@
 /**
- * The way of an entry into the log and out of it. A change of membership takes effect when it is applied, not
- * when it is stored as in the thesis (decision 0022). So it is never undone, and only one may be under way.
+ * Proposes Raft entries and handles them once applied. A membership change takes effect when it is applied,
+ * not when it is stored as in the thesis (decision 0022). It is therefore never undone, and only one may be
+ * in progress.
  */
 import { bytesOf } from './log.ts'
 import { changed, type MembershipChange, membersOf, NO_MEMBER, seatOf } from './membership.ts'
@@ -9,8 +10,11 @@ import { advanceCommit, extendLog, fillWindow, type Proposal } from './replicati
 import { become, type Raft } from './state.ts'
 
 /**
- * Appends an entry and gives its index. The entry is lost if this leader falls before it commits.
- * A change of membership that may not begin now becomes an empty entry.
+ * Appends an entry to the leader's log and starts replicating it. The entry may be lost if the leader is
+ * deposed before it commits. A membership change that may not start now is replaced by an empty entry.
+ *
+ * @returns the entry's index; `notLeader` if this member is not the leader or is transferring leadership;
+ *   `full` if too many bytes are uncommitted.
  */
 export function propose(raft: Raft, proposal: Proposal): number | 'notLeader' | 'full' {
   const { role: leader, options, log } = raft

@@ -1,4 +1,4 @@
-/** Orders of events that the simulation meets too rarely. */
+/** Raft event orderings that the simulator hits too rarely. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { raftOptionsOf, usualSizes } from '#control/server/settings.ts'
@@ -13,7 +13,7 @@ const membership = { ...NO_MEMBERS, voters: [1, 2, 3] }
 const id = (index: number, term = 1) => ({ index, term })
 const entry = (index: number, term = 1) => ({ ...id(index, term), data: '' })
 
-/** The member 1, just started in term 1 with the uncommitted entries 2 to 4. */
+/** Returns member 1, just started in term 1 with the uncommitted entries 2 to 4. */
 function started(options: Partial<RaftOptions> = { leaseMs: 0, hasPreVote: false }) {
   const raft = createRaft(
     { ...raftOptionsOf({ ...usualSizes, id: 1, electionMs: 150 }), ...options },
@@ -32,20 +32,20 @@ function started(options: Partial<RaftOptions> = { leaseMs: 0, hasPreVote: false
   return { raft, hear, grant }
 }
 
-test('a follower commits no further than the append proves', () => {
+test('a follower commits no further than the last entry of the append', () => {
   const { hear } = started()
   assert.deepEqual(hear(2, 2, { kind: 'append', previous: id(1), entries: [entry(2)], commit: 4 })?.apply, [
     entry(2),
   ])
 })
 
-test('a late snapshot leaves the entries after it', () => {
+test('a late snapshot does not drop the entries after it', () => {
   const { raft, hear } = started()
   hear(2, 1, { kind: 'snapshot', mark: { ...id(3), membership } })
   assert.deepEqual([raft.log.commit, raft.log.lastIndex], [3, 4])
 })
 
-test('a vote for the longer log of an earlier life does not count', () => {
+test('a candidate ignores a vote for the longer log of its previous incarnation', () => {
   const { raft, grant } = started()
   step(raft, { kind: 'campaign' }, 0)
   grant(1, 4)
@@ -55,7 +55,7 @@ test('a vote for the longer log of an earlier life does not count', () => {
   assert.equal(raft.role.kind, 'leader')
 })
 
-test('a candidate with a majority waits for its own vote, which proves that its term is synced', () => {
+test('a candidate with a majority waits for its own vote, which proves that its term is durable', () => {
   const { raft, grant } = started()
   step(raft, { kind: 'campaign' }, 0)
   grant(2, 4)
@@ -76,7 +76,7 @@ test('an entry that was replaced and put back is applied only after its last wri
   assert.deepEqual(applied, [undefined, undefined, [entry(5)]])
 })
 
-test('a member that has just started gives no vote, because a lease may rest on it', () => {
+test('a member that has just started does not vote, because a leader lease may depend on it', () => {
   const { raft, hear } = started({})
   const votes = Array.from({ length: usualSizes.electionTicks }, () => {
     step(raft, { kind: 'tick', chance: 0.9 }, 0)
@@ -98,7 +98,7 @@ test('a member does not campaign before it has applied a committed change', () =
   assert.equal(raft.role.kind, 'follower')
 })
 
-test('a leader refuses proposals while too many bytes are uncommitted', () => {
+test('propose returns full while too many bytes are uncommitted', () => {
   const { raft, hear, grant } = started({ leaseMs: 0, hasPreVote: false, uncommittedBytesMax: 100 })
   step(raft, { kind: 'campaign' }, 0)
   for (const voter of [1, 2]) grant(voter, 4)
@@ -109,7 +109,7 @@ test('a leader refuses proposals while too many bytes are uncommitted', () => {
   assert.equal(propose(raft, large), 7)
 })
 
-test('only the heartbeats of ticks make a leader repeat an append', () => {
+test('a leader resends an append only after periodic heartbeats, not read heartbeats', () => {
   const { raft, hear, grant } = started()
   step(raft, { kind: 'campaign' }, 0)
   for (const voter of [1, 2]) grant(voter, 4)

@@ -1,9 +1,9 @@
 /**
- * Raft as a pure machine, after Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm"
- * (the paper), and Ongaro, "Consensus: Bridging Theory and Practice" (the thesis).
+ * Raft as a pure state machine, after Ongaro and Ousterhout, "In Search of an Understandable Consensus
+ * Algorithm" (the paper), and Ongaro, "Consensus: Bridging Theory and Practice" (the thesis).
  *
- * A driver makes a member with `createRaft`, calls `step` and `propose` any number of times, and then does
- * what `takeEffects` says. All members apply the same entries in the same order.
+ * A driver creates a member with `createRaft`, calls `step` and `propose` any number of times, and then
+ * executes the effects returned by `takeEffects`. All members apply the same entries in the same order.
  */
 import { onStored, type Receipt } from './effects.ts'
 import { campaign, learnFromRefusal, onVoteReply, onVoteRequest } from './election.ts'
@@ -22,15 +22,19 @@ export type RaftEvent =
   | { readonly kind: 'received'; readonly message: Message }
   | Receipt
   | { readonly kind: 'applied'; readonly index: number }
-  /** `id` is new, also among the earlier lives of this member. */
+  /** `id` must be unique, even across restarts of this member. */
   | { readonly kind: 'read'; readonly id: number }
   /** The driver has a durable snapshot. */
   | { readonly kind: 'snapshotted'; readonly mark: SnapshotMark; readonly dropUpTo: number }
   | { readonly kind: 'transfer' | 'unreachable' | 'snapshotFailed'; readonly member: MemberId }
-  /** For a driver that knows by other means that the leader is dead. Neither breaks a lease. */
+  /** For a driver that has detected the leader's failure by other means. Neither event violates a lease. */
   | { readonly kind: 'campaign' | 'forgetLeader' }
 
-/** @param nowMs of the member's monotonic clock */
+/**
+ * Advances the state machine by one event. The driver collects the output with `takeEffects`.
+ *
+ * @param nowMs the current time on the member's monotonic clock
+ */
 export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
   const { role, options } = raft
   switch (event.kind) {
@@ -73,7 +77,7 @@ export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
 function tickOthers(raft: Raft, chance: number): void {
   raft.timeoutTicks ??= Math.floor(raft.options.electionTicks * (1 + chance))
   if (raft.elapsedTicks < raft.timeoutTicks) return
-  // A member without a vote never campaigns, and must not name a dead leader for ever.
+  // A non-voter never campaigns, so it would otherwise report a dead leader forever.
   if (raft.options.checksQuorum) raft.leader = NO_MEMBER
   campaign(raft, 'timeout')
 }
@@ -84,7 +88,7 @@ function tickLeader(raft: Raft, leader: Leader, nowMs: number): void {
     raft.elapsedTicks = 0
     leader.successor = NO_MEMBER
     if (options.checksQuorum) {
-      // Thesis §6.2: a leader that is cut off must not hold its clients.
+      // Thesis §6.2: a partitioned leader steps down, so that its clients move on.
       const heard = reachedByQuorum(raft.membership, (id) => (leader.progress.get(id)?.isActive ? 1 : 0))
       if (heard === 0) return become(raft, { kind: 'follower' })
       for (const [id, progress] of leader.progress) progress.isActive = id === options.id
@@ -124,7 +128,10 @@ function receive(raft: Raft, message: Message, nowMs: number): void {
   }
 }
 
-/** If vote requests do not spread terms, a member with a higher term needs this reply to rejoin. */
+/**
+ * Sends the current term to a stale leader. If vote requests do not propagate terms, a member with a higher
+ * term needs this reply to rejoin.
+ */
 function tellNewerTerm(raft: Raft, { from, body }: Message): void {
   const isFromLeader = body.kind === 'append' || body.kind === 'heartbeat'
   if (isFromLeader && (raft.options.checksQuorum || raft.options.hasPreVote))

@@ -1,7 +1,9 @@
 /**
- * Reads without the log (thesis §6.4). A leader's commit index covers every finished write if the leader has
- * committed in its term and no other leader exists yet. A round of heartbeats after the read proves the
- * second condition. So does a lease, if the clocks keep their rates.
+ * Linearizable reads that bypass the Raft log: ReadIndex and lease reads (thesis §6.4).
+ *
+ * A leader's commit index covers every completed write if the leader has committed in its term and no newer
+ * leader exists. A heartbeat round sent after the read proves the second condition. So does a lease, if clock
+ * drift is bounded.
  */
 import { type MemberId, reachedByQuorum } from './membership.ts'
 import type { BodyOf } from './messages.ts'
@@ -22,7 +24,7 @@ export function sendHeartbeats(
   }
 }
 
-/** A read may be dropped. Its driver asks again. */
+/** Starts a ReadIndex round. The read may be dropped, in which case the driver retries. */
 export function beginRead(
   raft: Raft,
   read: { readonly from: MemberId; readonly id: number },
@@ -47,20 +49,22 @@ export function releaseReads(raft: Raft, leader: Leader): void {
 }
 
 /**
- * The index at which a read may be answered without a message; undefined without a lease.
- * @param nowMs a reading of the clock after the read came
+ * Returns the index at which a read may be served without a round trip, or undefined if this member holds no
+ * leader lease.
+ *
+ * @param nowMs a clock reading taken after the read arrived
  */
 export function leasedIndex(raft: Raft, nowMs: number): number | undefined {
   const { role: leader } = raft
   if (leader.kind !== 'leader' || leader.hasSentTimeoutNow || !hasCommittedInTerm(raft)) return undefined
-  return nowMs < confirmedByQuorum(raft, leader, 'loyalUntilMs') ? raft.log.commit : undefined
+  return nowMs < confirmedByQuorum(raft, leader, 'leaseUntilMs') ? raft.log.commit : undefined
 }
 
 function hasCommittedInTerm({ log, term }: Raft): boolean {
   return log.termAt(log.commit) === term
 }
 
-function confirmedByQuorum(raft: Raft, leader: Leader, field: 'round' | 'loyalUntilMs'): number {
+function confirmedByQuorum(raft: Raft, leader: Leader, field: 'round' | 'leaseUntilMs'): number {
   return reachedByQuorum(raft.membership, (id) =>
     id === raft.options.id ? Number.POSITIVE_INFINITY : (leader.progress.get(id)?.[field] ?? 0),
   )

@@ -1,4 +1,4 @@
-/** A leader brings its log to the members and commits it (paper §5.3, §5.4.2). */
+/** Raft leader: log replication, commitment and leadership transfer (paper §5.3, §5.4.2). */
 import { bytesOf } from './log.ts'
 import { type MemberId, membersOf, NO_MEMBER, reachedByQuorum } from './membership.ts'
 import type { BodyOf, Entry } from './messages.ts'
@@ -37,7 +37,10 @@ export function extendLog(raft: Raft, leader: Leader, proposal: Proposal): void 
   for (const [id, progress] of leader.progress) replicate(raft, id, progress)
 }
 
-/** Sends one append, an empty one too, or a snapshot if the entries are gone. False if nothing may leave. */
+/**
+ * Sends one append, possibly empty, or a snapshot if the entries were compacted. Returns false if nothing may
+ * be sent.
+ */
 function replicate(raft: Raft, to: MemberId, progress: Progress): boolean {
   const { log, options, snapshot } = raft
   const { flow } = progress
@@ -50,7 +53,7 @@ function replicate(raft: Raft, to: MemberId, progress: Progress): boolean {
     return true
   }
   const previous = log.idAt(progress.next - 1)
-  // All appends of a full window may be lost. The answer to an empty one shows it.
+  // All appends of a full window may have been lost. The response to an empty append reveals that.
   const entries = isWindowFull(progress, options)
     ? []
     : log.between(previous.index, log.lastIndex, options.appendBytesMax)
@@ -93,7 +96,7 @@ export function onFollowerReply(
     progress.round = Math.max(progress.round, body.round)
     progress.loyalUntilMs = Math.max(progress.loyalUntilMs, body.loyalUntilMs)
     releaseReads(raft, leader)
-    // Appends are repeated at the pace of ticks, however many reads there are.
+    // Appends are resent at the pace of ticks, however many reads there are.
     if (body.cause === 'read') return
     progress.isWaiting = false
     if (progress.match < log.lastIndex || progress.flow.kind === 'probing') replicate(raft, from, progress)
@@ -105,7 +108,7 @@ export function onFollowerReply(
   }
 }
 
-/** False for an answer that tells nothing new. */
+/** Records a successful append. Returns false for a stale or duplicate response. */
 function acknowledge({ log }: Raft, progress: Progress, index: number): boolean {
   const { flow, match } = progress
   if (index < match || (index === match && flow.kind !== 'probing')) return false
@@ -118,7 +121,7 @@ function acknowledge({ log }: Raft, progress: Progress, index: number): boolean 
   return true
 }
 
-/** False for the answer to an append that a later one has overtaken. */
+/** Moves `next` back after a log mismatch. Returns false for the response to a superseded append. */
 function backOff({ log }: Raft, progress: Progress, { index, hint }: BodyOf<'mismatch'>): boolean {
   const { flow, match } = progress
   if (flow.kind === 'snapshot' || index <= match) return false
@@ -129,7 +132,10 @@ function backOff({ log }: Raft, progress: Progress, { index, hint }: BodyOf<'mis
   return true
 }
 
-/** Thesis §3.10. The leader takes no proposals meanwhile, and gives up after an election timeout. */
+/**
+ * Starts a leadership transfer (thesis §3.10). The leader accepts no proposals meanwhile, and aborts the
+ * transfer after an election timeout.
+ */
 export function transfer(raft: Raft, leader: Leader, to: MemberId): void {
   const progress = leader.progress.get(to)
   if (progress === undefined || to === leader.successor) return

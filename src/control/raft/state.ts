@@ -1,4 +1,4 @@
-/** The state of one member, and the few moves that all parts of the machine share. */
+/** The state and options of one Raft member, with the helpers for changing role and sending messages. */
 import { Log } from './log.ts'
 import { type MemberId, type Membership, NO_MEMBER } from './membership.ts'
 import type { Body, Entry, HardState, Message, SnapshotMark } from './messages.ts'
@@ -6,7 +6,7 @@ import type { Progress, Window } from './progress.ts'
 
 export interface RaftOptions extends Window {
   readonly id: MemberId
-  /** A follower campaigns after one to two times as many silent ticks. */
+  /** A follower campaigns after one to two times this many ticks without contact from a leader. */
   readonly electionTicks: number
   readonly heartbeatTicks: number
   readonly hasPreVote: boolean
@@ -18,21 +18,24 @@ export interface RaftOptions extends Window {
   readonly leaseMs: number
   readonly appendBytesMax: number
   readonly applyBytesMax: number
-  /** Of a leader's own entries that are not applied yet. */
+  /** Limit on the size of a leader's own entries that are not applied yet. */
   readonly uncommittedBytesMax: number
   readonly waitingReadsMax: number
-  /** `inline`: the driver stores each record of effects before it applies. `background`: it goes on meanwhile. */
+  /**
+   * `inline`: the driver persists each batch of effects before applying. `background`: it continues while the
+   * write is in progress.
+   */
   readonly storage: 'inline' | 'background'
   readonly removedLeader: 'stepsDown' | 'stays'
-  /** The part that lets only one change of membership be under way. */
+  /** Which side ensures that only one membership change is in progress. */
   readonly changesCheckedBy: 'machine' | 'driver'
 }
 
 export interface Leader {
   readonly kind: 'leader'
-  /** Of every member, the leader too, by ascending id. */
+  /** Progress of every member including the leader, by ascending id. */
   progress: Map<MemberId, Progress>
-  /** No change of membership lies above this index. */
+  /** The log has no membership change above this index. */
   changeIndex: number
   uncommittedBytes: number
   ticksSinceHeartbeat: number
@@ -48,7 +51,7 @@ export type Role =
   | { readonly kind: 'preCandidate' | 'candidate'; readonly votes: Map<MemberId, boolean> }
   | Leader
 
-/** The read `id` may be answered from a state that has applied `index`. */
+/** The read `id` may be served from a state that has applied `index`. */
 export interface ReadPoint {
   readonly id: number
   readonly index: number
@@ -67,11 +70,11 @@ export interface Raft {
   /** True from the arrival of a leader's snapshot until the driver has stored it. */
   isInstalling: boolean
   elapsedTicks: number
-  /** Drawn at the first tick of a role. */
+  /** Randomized election timeout, drawn at the first tick in each role. */
   timeoutTicks: number | undefined
-  /** For so many more ticks a leader's lease may rest on this member. */
+  /** Number of remaining ticks during which a leader's lease may depend on this member. */
   loyalTicks: number
-  /** As the driver was last told. */
+  /** The hard state last handed to the driver. */
   hardState: HardState
   out: { send: Message[]; afterSync: Message[]; reads: ReadPoint[]; install: SnapshotMark | undefined }
 }
@@ -79,11 +82,14 @@ export interface Raft {
 export interface Stored {
   readonly hardState: HardState
   readonly snapshot: SnapshotMark
-  /** Those after the snapshot. */
+  /** The entries after the snapshot. */
   readonly entries: readonly Entry[]
 }
 
-/** A follower with the state that its disk holds. The state machine must be at the snapshot. */
+/**
+ * Creates a Raft member in the follower role from its persisted state. The application's state machine must
+ * be at the snapshot.
+ */
 export function createRaft(options: RaftOptions, { hardState, snapshot, entries }: Stored): Raft {
   const log = new Log(snapshot, entries)
   log.commitTo(hardState.commit)
@@ -99,7 +105,7 @@ export function createRaft(options: RaftOptions, { hardState, snapshot, entries 
     isInstalling: false,
     elapsedTicks: 0,
     timeoutTicks: undefined,
-    // The last life may have answered a heartbeat a moment ago.
+    // The previous incarnation may have acknowledged a heartbeat a moment ago.
     loyalTicks: hardState.term > 0 ? options.electionTicks : 0,
     hardState: { ...hardState, commit: log.commit },
     out: { send: [], afterSync: [], reads: [], install: undefined },
@@ -115,7 +121,10 @@ export function become(raft: Raft, role: Role, term = raft.term): void {
   raft.timeoutTicks = undefined
 }
 
-/** Answers that vouch for the sender's disk. A member sends its own vote and its own `appended` to itself. */
+/**
+ * Replies that may be sent only once the sender's state is durable. A member also sends its own vote and its
+ * own `appended` to itself.
+ */
 const AFTER_SYNC: ReadonlySet<Body['kind']> = new Set(['voteReply', 'preVoteReply', 'appended', 'mismatch'])
 
 export function send(raft: Raft, to: MemberId, body: Body, term = raft.term): void {

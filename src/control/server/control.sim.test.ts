@@ -20,7 +20,7 @@ async function running(t: TestContext, settings: Partial<MemberSettings> = {}) {
   return { ...parts, cluster, client, set, seat, process, clock: parts.life.clock }
 }
 
-test('a new client does not wait for a member that is stopped', async (t) => {
+test('discovery does not wait for a stopped member', async (t) => {
   const { cluster, life, process, clock } = await running(t)
   process(2)?.pause()
   const begunMs = clock.nowMs()
@@ -28,13 +28,13 @@ test('a new client does not wait for a member that is stopped', async (t) => {
   assert.ok(clock.nowMs() - begunMs < 30)
 })
 
-test('writes that wait in a client leave together', async (t) => {
+test('a client batches its queued writes', async (t) => {
   const { client, set } = await running(t)
   await Promise.all(Array.from({ length: 200 }, (_, i) => set(`${i}`)))
   assert.ok((await client.steer({ kind: 'members' })).commit < 12)
 })
 
-test('a leader that is asked to stop hands over without an election timeout', async (t) => {
+test('a stopping leader transfers leadership without an election timeout', async (t) => {
   const { set, process, clock } = await running(t)
   await set('k')
   const begunMs = clock.nowMs()
@@ -43,7 +43,7 @@ test('a leader that is asked to stop hands over without an election timeout', as
   assert.ok(clock.nowMs() - begunMs < 75)
 })
 
-test('a client outlives all members that it was started with, and no id is used twice', async (t) => {
+test('a client survives the replacement of all its seed members, and ids cannot be reused', async (t) => {
   const { cluster, client, set, seat, process } = await running(t)
   await set('k', 'kept')
   for (const id of [1, 2, 3]) {
@@ -54,16 +54,16 @@ test('a client outlives all members that it was started with, and no id is used 
   await assert.rejects(seat({ id: 1, as: 'voter', address: 'new:1' }), /used before/)
 })
 
-test('no change of members costs the quorum', async (t) => {
+test('membership changes that would lose the quorum are rejected', async (t) => {
   const { client, set, seat, process } = await running(t)
   process(3)?.kill('is down')
-  await assert.rejects(seat({ id: 9, as: 'voter', address: 'typo:1' }), /stays a learner/)
+  await assert.rejects(seat({ id: 9, as: 'voter', address: 'typo:1' }), /remains a learner/)
   await assert.rejects(seat({ id: 2, as: 'removed' }), /remove dead members first/)
   await assert.rejects(client.steer({ kind: 'transfer', to: 9 }), { code: 'control/members' })
   assert.equal((await set('k')).kind, 'done')
 })
 
-test('without a quorum only reads of an old state are answered', async (t) => {
+test('without a quorum only stale reads are served', async (t) => {
   const { client, set, process, clock } = await running(t)
   await set('k')
   await client.get('k')
@@ -74,7 +74,7 @@ test('without a quorum only reads of an old state are answered', async (t) => {
   for (const read of ['any', { staleMs: 60_000 }] as const) assert.ok(await client.get('k', read))
 })
 
-test('a full store refuses to grow, and takes writes that do not', async (t) => {
+test('a full store rejects writes that grow it and accepts the others', async (t) => {
   const { set } = await running(t, { sizeBytesMax: 200 })
   await set('a', 'x'.repeat(100))
   await assert.rejects(set('b'), { code: 'control/full' })
@@ -83,7 +83,7 @@ test('a full store refuses to grow, and takes writes that do not', async (t) => 
   await set('b')
 })
 
-test('a list that is too long and a watch that is too far behind are refused', async (t) => {
+test('an oversized list and a watch that is too far behind are rejected', async (t) => {
   const { client, set } = await running(t, { sizeBytesMax: 1e7 })
   for (let i = 0; i < 36; i++) await set(`${i}`, 'x'.repeat(60_000))
   await assert.rejects(client.list('', 'follower'), { code: 'control/too-many' })
@@ -92,7 +92,7 @@ test('a list that is too long and a watch that is too far behind are refused', a
   })
 })
 
-test('HTTP refuses a wrong token, a web page and too many bytes, and a folder refuses another id', async (t) => {
+test('HTTP rejects a wrong token, an Origin header and overload, and a data directory rejects another id', async (t) => {
   const { cluster, life, newDisk } = await running(t)
   const parts = {
     ...newDisk(),
@@ -115,10 +115,10 @@ test('HTTP refuses a wrong token, a web page and too many bytes, and a folder re
   gate.left(head())
   assert.equal(gate.enter(head()), undefined)
   await close()
-  await assert.rejects(startControlMember({ ...settings, id: 9 }, parts), /belongs to the member 8/)
+  await assert.rejects(startControlMember({ ...settings, id: 9 }, parts), /belongs to member 8/)
 })
 
-test('a client of an earlier store holds no session, lease or revision of a new one', async (t) => {
+test('a recreated store rejects the sessions, leases and revisions of the previous one', async (t) => {
   const { cluster, client, set, life } = await running(t)
   const lease = await client.grant(60_000)
   await Promise.all(Array.from({ length: 30 }, () => set('old')))
@@ -135,7 +135,7 @@ test('a client of an earlier store holds no session, lease or revision of a new 
   assert.equal(await client.renew(lease.id), false)
 })
 
-test('a removed member that answers first does not hide the quorum', async (t) => {
+test('discovery finds the quorum even if a removed member responds first', async (t) => {
   const { cluster, seat, process, life, clock } = await running(t)
   await seat(cluster.addMachine())
   await seat({ id: 4, as: 'removed' })
@@ -147,7 +147,7 @@ test('a removed member that answers first does not hide the quorum', async (t) =
   assert.ok([2, 3].includes((await cluster.client(life).steer({ kind: 'members' })).leader))
 })
 
-test('a leader whose disk hangs hands over', async (t) => {
+test('a leader with a hung disk transfers leadership', async (t) => {
   const { cluster, set } = await running(t)
   Object.assign(cluster.leader()?.disk.faults ?? {}, { opMs: { min: 20_000, max: 20_000 } })
   assert.equal((await set('k')).kind, 'done')
@@ -162,7 +162,7 @@ test('deletions shrink the snapshot without further writes', async (t) => {
   assert.ok(cluster.leader()?.member?.folder.snapshots.manifest.files.every(({ bytes }) => bytes < 1_000))
 })
 
-test('a second process with the id of a member cannot lock that member out, even if it calls first', async (t) => {
+test("a second process with a member's id cannot lock that member out, even if it connects first", async (t) => {
   const { world, life, newDisk } = stage(t)
   const cluster = new ControlCluster(world, 3)
   const real = cluster.machines[0]?.process
@@ -183,7 +183,7 @@ test('a second process with the id of a member cannot lock that member out, even
   assert.equal(double.driver.member.raft.log.lastIndex, 1)
 })
 
-test('a member that comes back with an empty folder is refused before it votes', async (t) => {
+test('a member that restarts with an empty data directory is rejected before it votes', async (t) => {
   const { cluster, set, life, newDisk, process } = await running(t)
   await set('k')
   const settings = cluster.machines[2]?.member?.settings as MemberSettings
@@ -195,7 +195,7 @@ test('a member that comes back with an empty folder is refused before it votes',
   assert.notEqual(cluster.machines[1]?.member?.raft.role.kind, 'leader')
 })
 
-test('the journal of a member that takes the address of a dead one is remembered', async (t) => {
+test("peers record the journal of a member that reuses a dead member's address", async (t) => {
   const { cluster, seat, life, newDisk, process, clock } = await running(t)
   const settings = { ...(cluster.machines[2]?.member?.settings as MemberSettings), id: 4 }
   process(3)?.kill('is lost')
@@ -211,7 +211,7 @@ test('the journal of a member that takes the address of a dead one is remembered
 })
 
 for (const slow of [[2], [2, 3]])
-  test(`a leader is elected although a sync takes a second at ${slow.length} of the two survivors`, async (t) => {
+  test(`a leader is elected although fsync takes a second on ${slow.length} of the two survivors`, async (t) => {
     const { cluster, life, set, process } = await running(t)
     await set('k')
     for (const id of slow)
@@ -221,7 +221,7 @@ for (const slow of [[2], [2, 3]])
     assert.ok(await patient.get('k'))
   })
 
-test('a survivor that restarts without a quorum shows the last write', async (t) => {
+test('a survivor that restarts without a quorum still serves the last write', async (t) => {
   const { cluster, life, set, process, clock } = await running(t)
   await set('k', 'last')
   await clock.sleep(300)
@@ -238,7 +238,7 @@ test('a survivor that restarts without a quorum shows the last write', async (t)
   }
 })
 
-test('a renewal does not wait behind the writes of its client', async (t) => {
+test("a lease renewal does not queue behind its client's writes", async (t) => {
   const { client, set } = await running(t)
   const lease = await client.grant(60_000)
   let written = 0
@@ -248,7 +248,7 @@ test('a renewal does not wait behind the writes of its client', async (t) => {
   await Promise.all(writes)
 })
 
-test('a watch goes on at the leader if the followers have lost its changes', async (t) => {
+test('a watch falls back to the leader if the followers no longer have its changes', async (t) => {
   const { cluster, life, set, process, clock } = await running(t, { snapshotAfterBytes: 1 })
   await set('k', 'first')
   await set('k', 'second')

@@ -1,9 +1,12 @@
 /**
- * A member of the control store. It stands between the machine of `protocol/raft`, a folder and the network.
- * A write is answered after a majority of the voters has synced it and this member has applied it.
+ * Starts a member of the control store, which connects the Raft state machine (`control/raft`) to a data
+ * directory and the network. A write is acknowledged after a majority of the voters has synced it and this
+ * member has applied it.
  *
- *   serve/   requests of clients and operators      member/  the driver of the machine
- *   store/   keys, leases and sessions              disk/    journal and snapshots
+ * - `api/`: requests from clients and operators
+ * - `member/`: the Raft driver
+ * - `store/`: keys, leases and sessions
+ * - `disk/`: journal and snapshots
  */
 import type { Transport } from '#io/net/transport.ts'
 import { openScope } from '#lib/scope.ts'
@@ -20,13 +23,18 @@ import { Store } from './store/store.ts'
 export interface RunningMember {
   readonly address: string
   readonly driver: Driver
-  /** Rejects with the Fault that has ended the member: disk/*, control/damaged, control/forgotten. */
+  /** Rejects with the Fault that stopped the member: disk/*, control/damaged, control/forgotten. */
   readonly failed: Promise<void>
-  /** A leader hands over first. @throws the same as `failed` */
+  /** Stops the member. A leader transfers leadership first. @throws the same Faults as `failed` */
   close(): Promise<void>
 }
 
-/** @throws Fault options/control, control/damaged, disk/*, door/open, net/port-in-use */
+/**
+ * Starts a member: opens its data directory, restores its snapshot, starts listening and joins the Raft
+ * cluster.
+ *
+ * @throws Fault options/control, control/damaged, disk/*, door/open, net/port-in-use
+ */
 export async function startControlMember(
   settings: MemberSettings,
   parts: DiskParts & Pick<Member, 'afterTurn' | 'isShortOfMemory'> & { readonly transport: Transport },

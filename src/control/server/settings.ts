@@ -1,4 +1,7 @@
-/** The settings of a member. The simulation chooses small sizes, so that a short run hits every boundary. */
+/**
+ * Settings of a control store member. The simulator uses small sizes, so that a short run hits every
+ * boundary.
+ */
 import type { RaftOptions } from '#control/raft/state.ts'
 import type { MemberAddress } from '#control/codec/raft-messages.ts'
 import { controlMemberLimits, PENDING_READS_MAX, UNCOMMITTED_BYTES_MAX } from './limits.ts'
@@ -13,7 +16,7 @@ const ENTRY_BYTES_MAX = 256 * 1024
 export interface MemberSettings extends Readonly<typeof usualSizes> {
   readonly id: number
   readonly listen: string
-  /** Read only at the first start. A member that is not among them waits until a leader adds it. */
+  /** Used only on first start. A member that is not listed waits until a leader adds it. */
   readonly founders: readonly MemberAddress[]
   readonly secret: string | undefined
   readonly electionMs: number
@@ -33,6 +36,10 @@ export const usualSizes = {
 /** The largest factor by which two clocks may disagree on a duration. */
 export const DRIFT = 1 + controlMemberLimits.controlClockDriftPercent.value / 100
 
+/**
+ * Derives the Raft options from a member's settings. PreVote and CheckQuorum are always on, and the leader
+ * lease is shortened by one tick and by the maximum clock drift.
+ */
 export function raftOptionsOf({
   id,
   electionMs,

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createClocks } from './clocks.ts'
 
-test('a time of a master whose clock is wrong is right here, within what its fastest record took', () => {
+test('timestamps from a master with a skewed clock are corrected to within its lowest record latency', () => {
   const clocks = createClocks()
   const aheadMs = 60_000
   const heard = (writtenMs: number, afterMs: number, theirMs = writtenMs): number =>
@@ -12,7 +12,7 @@ test('a time of a master whose clock is wrong is right here, within what its fas
   assert.equal(heard(3_000, 4, 2_900), 2_903)
 })
 
-test('a record without a time was written when it was heard', () => {
+test('a record without a timestamp is dated at its arrival', () => {
   const clocks = createClocks()
   assert.equal(clocks.of('m1', 0, 5_000)(0), 5_000)
   assert.equal(clocks.of('m1', 6_000, 6_002)(0), 6_002)

@@ -1,14 +1,19 @@
 /**
- * Turns the times of other machines into the dashboard's. The record that came fastest shows how far their clocks are apart, so a wrong
- * clock distorts no delay by more than the fastest record took.
+ * Clock offset estimation: converts the timestamps of other machines to the dashboard's clock.
+ *
+ * The offset of a writer is the smallest difference between arrival time and write time among its recent
+ * records. Clock skew therefore distorts a delay by at most the latency of the fastest record.
  */
 const RECORDS_KEPT = 32
 
 export interface Clocks {
   /**
-   * @param writtenAtMs of a record, by its writer's clock; 0 if unknown
-   * @param heardAtMs of the same record, by ours
-   * @returns a function from this writer's times to local times. An unknown time becomes `heardAtMs`.
+   * Updates the writer's offset with one record.
+   *
+   * @param writtenAtMs when the record was written, by the writer's clock; 0 if unknown
+   * @param receivedAtMs when the record arrived, by the local clock
+   * @returns a function that converts the writer's times to local times. It maps 0 (unknown) to
+   *   `receivedAtMs`.
    */
   of(writer: string, writtenAtMs: number, heardAtMs: number): (theirMs: number) => number
 }

@@ -1,6 +1,6 @@
 /**
- * Records when each member entered its state, when it was away, and the list of events. A state that lasts
- * less than a second is shown, but makes no event.
+ * The event log: tracks when each member entered its state, its recent outages, and the events that the
+ * dashboard lists. A state that lasts less than a second is shown but logs no event.
  */
 import type { Absence, Happening, Level, MemberRole, MemberState } from '#dashboard/contract.ts'
 
@@ -17,25 +17,30 @@ interface Page {
   /** The member's role and name. */
   readonly of: string
   now: Entered
-  /** The last state that the list of events knows. */
+  /** The last state that was considered for an event. */
   told: Entered
   away: readonly Absence[]
 }
 
 export interface Seen {
   readonly id: string
-  /** It tells members with the same name apart. */
+  /** Distinguishes members that have the same id. */
   readonly address?: string | null
   readonly role: MemberRole
   readonly state: MemberState
-  /** Set if the state began before it was detected. A silent member counts as gone since its last message. */
+  /**
+   * Set if the state started before it was detected. An unresponsive member counts as down since its last
+   * message.
+   */
   readonly began?: number | undefined
-  /** Since when others have seen this state. Used for a member that the diary does not know yet. */
+  /**
+   * When other processes first saw this state. Used only for a member that the event log has not seen yet.
+   */
   readonly knownSince?: number | null
 }
 
 export interface Diary {
-  /** Notes the state of a member at a time, and gives its history. */
+  /** Records a member's state at time `at`. Returns the start of that state and the member's outages. */
   see(member: Seen, at: number): { readonly since: number; readonly away: readonly Absence[] }
   forget(address: string): void
   tell(level: Level, text: string, at: number): void
@@ -50,9 +55,9 @@ export function createDiary(): Diary {
   const tell: Diary['tell'] = (level, text, at) => {
     events = [{ at, level, text }, ...events].slice(0, EVENTS_MAX)
   }
-  /** A member that comes back at another address continues its page. */
+  /** Finds the history of a down member with the same role and id, so that it continues at a new address. */
   const leftBy = (member: Seen): Page | undefined => {
-    const left = [...pages.values()].findLast(({ of, now }) => of === nameOf(member) && now.state === 'gone')
+    const left = [...pages.values()].findLast(({ of, now }) => of === nameOf(member) && now.state === 'down')
     return left && { ...left }
   }
   return {
@@ -103,26 +108,31 @@ function sentence(
   before: Entered,
   at: number,
 ): { readonly level: Level; readonly text: string } | undefined {
-  const who = role === 'client' ? 'The execution client' : role === 'gateway' ? 'The gateway' : id
+  const who =
+    role === 'client'
+      ? 'Execution client'
+      : role === 'gateway'
+        ? 'Gateway'
+        : `${role === 'master' ? 'Master' : 'Replica'} ${id}`
   const grave: Level = role === 'client' || role === 'gateway' ? 'bad' : 'watch'
   const after = seconds(at - before.since)
   switch (state) {
     case 'at head':
       if (before.state === 'starting') return undefined
-      if (before.state !== 'standing still') return { level: 'good', text: `${who} is back after ${after}.` }
-      return { level: 'good', text: `${role === 'client' ? 'The chain' : who} goes on after ${after}.` }
-    case 'gone':
-      return { level: grave, text: `${who} is gone.` }
+      if (before.state !== 'stalled') return { level: 'good', text: `${who} recovered after ${after}.` }
+      return { level: 'good', text: `${role === 'client' ? 'Chain' : who} resumed after ${after}.` }
+    case 'down':
+      return { level: grave, text: `${who} is down.` }
     case 'catching up':
-      return { level: 'watch', text: `${who} catches up.` }
+      return { level: 'watch', text: `${who} is catching up.` }
     case 'draining':
-      return { level: 'watch', text: `${who} finishes its requests and stops.` }
+      return { level: 'watch', text: `${who} is draining.` }
     case 'maintaining':
-      return { level: 'watch', text: `The client of ${who} is under maintenance.` }
-    case 'standing still':
+      return { level: 'watch', text: `${who}: execution client is under maintenance.` }
+    case 'stalled':
       return {
         level: 'bad',
-        text: role === 'client' ? 'The chain stands still.' : `${who} takes no new block.`,
+        text: role === 'client' ? 'Chain stalled.' : `${who} stalled.`,
       }
     case 'starting':
       return undefined

@@ -1,14 +1,14 @@
-/** What the replicas and masters themselves said last, over links of the dashboard. */
+/** The latest status that each replica and master has reported over the dashboard's own links. */
 import type { Status } from '#link/client.ts'
 import { createPace, type Pace } from './pace.ts'
 
-/** A member tells its status three times a second. */
+/** A member sends its status three times a second, so it counts as unresponsive after this long. */
 const SILENT_MS = 1_000
 
 export interface HeardMember {
   readonly status: Status
   readonly atMs: number
-  /** Since when the member has been heard without a break. */
+  /** Start of the member's current uninterrupted run of reports. */
   readonly sinceMs: number
   readonly pace: Pace
 }
@@ -17,9 +17,9 @@ export interface HeardMembers {
   told(address: string, status: Status, atMs: number): void
   lost(address: string): void
   forget(address: string): void
-  /** Undefined if it is not linked, or silent. */
+  /** Returns the member's latest status, or undefined if it is disconnected or unresponsive. */
   get(address: string, nowMs: number): HeardMember | undefined
-  /** When it was heard last, also if its link is lost. */
+  /** Returns the time of the member's last report, even if its link has been lost since. */
   lastMs(address: string): number | undefined
 }
 

@@ -1,8 +1,12 @@
-/** How far a cluster beside a running node is from needing that node for reads. */
+/** Summarizes how much an attached cluster still depends on its execution client for reads. */
 import type { Independence } from '#dashboard/contract.ts'
 import { type GatewayPage, lacksState } from '#dashboard/gateway-page.ts'
 
-/** Null for a cluster that began at the genesis. */
+/**
+ * Lists the sync progress of each attached replica, and the requests that still need the execution client.
+ *
+ * @returns null for a cluster that started at genesis
+ */
 export function independenceOf({ replicas }: Pick<GatewayPage, 'replicas'>): Independence | null {
   const attached = replicas.filter(({ hasHoles }) => hasHoles)
   if (attached.length === 0) return null
@@ -17,7 +21,7 @@ export function independenceOf({ replicas }: Pick<GatewayPage, 'replicas'>): Ind
   return {
     fills,
     needsClient: [
-      ...(lacking.length > 0 ? [`state that is missing at ${lacking.join(', ')}`] : []),
+      ...(lacking.length > 0 ? [`state not yet synced on ${lacking.join(', ')}`] : []),
       ...(chainFrom > 0 ? [`blocks and logs below ${chainFrom}`] : []),
       'state and traces from before the feed',
       'eth_getProof and eth_simulateV1',

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createJourneys, type Journeys, JOURNEYS_MAX } from './journeys.ts'
 
-/** `a1 a2 a3`: each stands on the one before. */
+/** Appends a chain such as `a1 a2 a3`, in which each block is the child of the previous one. */
 function grow(journeys: Journeys, parent: string, hashes: string, atMs = 0): number {
   let below = parent
   let replaced = 0
@@ -22,7 +22,7 @@ const struck = (journeys: Journeys): string =>
     .map(({ hash, replaced }) => (replaced ? `(${hash})` : hash))
     .join(' ')
 
-test('a reorganisation strikes through the blocks that it replaced, and they stay in their place', () => {
+test('a reorg marks the replaced blocks and keeps their position in the list', () => {
   const journeys = createJourneys()
   grow(journeys, 'a0', 'a1 a2 a3')
   assert.equal(grow(journeys, 'a1', 'b2 b3 b4'), 2)
@@ -31,7 +31,7 @@ test('a reorganisation strikes through the blocks that it replaced, and they sta
   assert.equal(struck(journeys), 'a1 a2 a3 (b2) (b3) (b4)')
 })
 
-test('a block that only the feed has told of is no replaced one', () => {
+test('a block that only the feed has reported is not marked as replaced', () => {
   const journeys = createJourneys()
   grow(journeys, 'a0', 'a1')
   journeys.heard({ hash: 'a2', parent: 'a1', number: 2, transactions: null, stampedAt: null }, 5)
@@ -41,7 +41,7 @@ test('a block that only the feed has told of is no replaced one', () => {
   assert.deepEqual([journeys.list()[1]?.bornAt, journeys.list()[1]?.transactions], [4, 7])
 })
 
-test('the block time is that from parent to child, whichever source tells of which blocks first', () => {
+test('block time is measured from parent to child, regardless of the order of reports', () => {
   const gapMs = (isFeedFirst: (n: number) => boolean, isClientSilent: (n: number) => boolean) => {
     const journeys = createJourneys()
     for (let n = 1; n <= 12; n++) {
@@ -56,7 +56,7 @@ test('the block time is that from parent to child, whichever source tells of whi
   assert.equal(gapMs(isOdd, isOdd), null)
 })
 
-test('what replicas, feed and gateway tell before the client is not lost', () => {
+test('reports from replicas, feed and gateway are kept if they arrive before the block', () => {
   const journeys = createJourneys()
   journeys.applied('a1', 'r1', 20)
   journeys.published('a1', { at: 10, by: 'm1', bytes: 900 })
@@ -70,7 +70,7 @@ test('what replicas, feed and gateway tell before the client is not lost', () =>
   )
 })
 
-test('a replica that jumps to a block has those below it at the same time, and keeps earlier times', () => {
+test('applying a block also dates its ancestors, without overwriting earlier times', () => {
   const journeys = createJourneys()
   grow(journeys, 'a0', 'a1 a2 a3')
   journeys.applied('a1', 'r1', 10)
@@ -81,14 +81,14 @@ test('a replica that jumps to a block has those below it at the same time, and k
   )
 })
 
-test('the oldest blocks are forgotten', () => {
+test('the oldest timelines are evicted', () => {
   const journeys = createJourneys()
   grow(journeys, 'a0', Array.from({ length: 100 }, (_, i) => `a${i + 1}`).join(' '))
   assert.equal(journeys.list().length, JOURNEYS_MAX)
   assert.equal(journeys.newest()?.number, 100)
 })
 
-test('200 replicas that repeat an unknown head for half a minute cost little, and their first reports count', () => {
+test('repeated reports of an unknown head by 200 replicas are deduplicated, and the first ones count', () => {
   const journeys = createJourneys()
   const before = process.cpuUsage()
   for (let atMs = 100; atMs <= 30_000; atMs += 100)
@@ -98,7 +98,7 @@ test('200 replicas that repeat an unknown head for half a minute cost little, an
   assert.deepEqual(Object.values(journeys.list()[0]?.applied ?? {}), Array(200).fill(100))
 })
 
-test('blocks that were missed replace no earlier one', () => {
+test('a gap in the observed chain marks no earlier block as replaced', () => {
   const journeys = createJourneys()
   grow(journeys, 'a0', 'a1 a2')
   assert.equal(grow(journeys, 'a3', 'a4 a5'), 0)

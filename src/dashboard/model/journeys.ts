@@ -1,13 +1,14 @@
 /**
- * The timeline of each block: when it reached the client, the feed, each replica and users. This is pure
- * bookkeeping: each source reports an event with its time. Blocks are keyed by hash, so a reorganisation is
- * two blocks with one number. Sources hear of a block in any order. Reports that come before the block itself
- * are kept for it.
+ * Block timelines: when each block reached the execution client, the feed, each replica and the served head.
+ *
+ * The module does no I/O; each source reports its events with their times. Blocks are keyed by hash, so a
+ * reorg yields two blocks with the same number. Reports may arrive in any order, and those that precede their
+ * block are buffered.
  */
 import type { BlockJourney } from '#dashboard/contract.ts'
 import { medianMs } from '#chain/header/timestamps.ts'
 
-/** Blocks that are kept; the page shows fewer. */
+/** Number of blocks retained. The page shows fewer. */
 export const JOURNEYS_MAX = 40
 const EARLY_MAX = 64
 
@@ -16,7 +17,7 @@ export interface HeardBlock {
   readonly hash: string
   readonly parent: string
   readonly transactions: number | null
-  /** Time in its header, since 1970; null if only the feed has told of it. */
+  /** The header's timestamp in Unix milliseconds; null if only the feed has reported the block. */
   readonly stampedAt: number | null
 }
 
@@ -27,28 +28,31 @@ interface Journey extends HeardBlock {
   published: BlockJourney['published']
   applied: Record<string, number>
   servedAt: number | null
-  /** It was in the client's chain at some time. */
+  /** True if the block was ever on the execution client's canonical chain. */
   wasCanonical: boolean
   replaced: boolean
 }
 
 export interface Journeys {
-  /** A source knows the block. The first such report sets the block's birth time. */
+  /** Records that a source has seen the block. The earliest report sets `firstSeenAt`. */
   heard(block: HeardBlock, atMs: number): void
-  /** The client had it at this time already. */
+  /** Records that the execution client already had the block at `atMs`. */
   born(hash: string, atMs: number): void
-  /** The client's chain ends with this block. @returns how many blocks that replaced */
+  /** Sets the execution client's head. @returns the number of blocks that this reorged out */
   headIs(hash: string): number
   published(hash: string, frame: NonNullable<BlockJourney['published']>): void
-  /** With all blocks below it. */
+  /** Records that a replica has applied the block and its ancestors. */
   applied(hash: string, replica: string, atMs: number): void
-  /** With all blocks below it. */
+  /** Records that the served head has reached the block and its ancestors. */
   served(hash: string, atMs: number): void
-  /** True for the client's head and the blocks below it. */
+  /** Returns true for the execution client's head and its ancestors. */
   isCanonical(hash: string): boolean
-  /** Block time by header timestamps. It is correct even if a client has just caught up on many blocks. */
+  /**
+   * Returns the median block time from header timestamps, which stays correct while a node imports many
+   * blocks at once.
+   */
   stampedGapMs(): number | null
-  /** The last block that the client's chain ended with. */
+  /** Returns the execution client's current head. */
   newest(): BlockJourney | undefined
   /** Oldest first. */
   list(): readonly BlockJourney[]
@@ -60,7 +64,7 @@ export function createJourneys(): Journeys {
   const early = new Map<string, Map<string, (block: Journey) => void>>()
   let newest: string | undefined
 
-  /** The block and those below it, newest first, as far as they are known. */
+  /** Yields the block and its known ancestors, newest first. */
   function* chain(hash: string): Generator<Journey> {
     for (let at = blocks.get(hash); at !== undefined; at = blocks.get(at.parent)) yield at
   }

@@ -1,13 +1,17 @@
 /**
- * Which master publishes. The feed tells who wrote each frame. In a rush masters take turns, which is not a
- * change of leader. Another master leads only after the current one has been quiet for a while.
+ * Tracks which master is the leader, from the producer of each frame on the feed.
+ *
+ * Masters may alternate during a burst of blocks, which is not a change of leader. Another master counts as
+ * the leader only after the current one has published nothing for a while.
  */
 const QUIET_MS = 1_500
 
 export interface Leader {
-  /** @returns the master that led until now, if this one takes over */
+  /** Records a published frame. @returns the previous leader, if `master` has taken over */
   published(master: string, atMs: number, blockTimeMs: number | null): string | undefined
-  /** The masters' word, as the gateway passes it on. It counts until the feed tells more. */
+  /**
+   * Records the leader that the masters report through the gateway. It applies until the first frame is seen.
+   */
   claimed(master: string): void
   name(): string | undefined
 }

@@ -1,6 +1,6 @@
 /**
- * Each member as the page shows it. What a member says itself comes first. If the dashboard has no link to
- * it, the gateway's word counts.
+ * Derives the displayed state of each member. A member's own status takes precedence; the gateway's report is
+ * the fallback if the dashboard has no link to that member.
  */
 import type { BlockJourney, Cost, Member, MemberState } from '#dashboard/contract.ts'
 import { type GatewayPage, isStalled } from '#dashboard/gateway-page.ts'
@@ -10,31 +10,37 @@ import type { HeardMembers } from './heard-members.ts'
 import type { Journeys } from './journeys.ts'
 import { levelInMs } from './pace.ts'
 
-/** Until then a member that was never heard may still be starting. */
+/**
+ * For this long after the dashboard starts, a member that has never reported counts as starting, not down.
+ */
 const START_MS = 5_000
-/** After each block the slowest replica is not asked for a few milliseconds. That is not worth showing. */
+/**
+ * The slowest replica is unroutable for a few milliseconds after each block. Gaps shorter than this are not
+ * shown.
+ */
 const ASKED_MS = 1_500
-/** A chain counts as stalled after this many block times, but not before the minimum time. */
+/** The chain counts as stalled after this many block times, but not before `STALL_MS_MIN`. */
 const STILL_BLOCKS = 5
 const STILL_MS_MIN = 2_000
 /**
- * A master counts as stuck when a block has waited this many block times, but not before the minimum time.
+ * A master counts as stalled once a block has been unpublished for this many block times, but not before
+ * `UNPUBLISHED_MS_MIN`.
  */
 const UNTAKEN_BLOCKS = 3
 const UNTAKEN_MS_MIN = 3_000
-/** Until two blocks have been seen: the slowest chain that is common. */
+/** Assumed until two blocks have been seen: the longest block time among common chains. */
 const BLOCK_TIME_MS_DEFAULT = 12_000
 
 export interface MemberFacts {
   readonly at: number
   readonly startedAt: number
-  /** The newest page, also of a gateway that is gone; undefined before the first. */
+  /** The gateway's latest report, kept while the gateway is down. Undefined before the first one. */
   readonly page: GatewayPage | undefined
   readonly gatewayAt: number
   readonly isGatewayThere: boolean
-  /** When the gateway last asked each replica, by address. */
+  /** When the gateway last reported each replica as routable, by address. */
   readonly askedAt: ReadonlyMap<string, number>
-  /** Undefined if the dashboard has no connection of its own to a client. */
+  /** Undefined if the dashboard has no connection of its own to an execution client. */
   readonly isClientThere: boolean | undefined
   readonly clientVersion: string | null
   readonly leader: string | undefined
@@ -53,6 +59,10 @@ export interface MemberParts {
 type Shown = Seen &
   Partial<Pick<Member, 'active' | 'head' | 'behind' | 'levelInMs' | 'version' | 'conditions'>>
 
+/**
+ * Returns the status of the execution client, masters, replicas and gateway, and records their states in the
+ * event log.
+ */
 export function describeMembers(facts: MemberFacts, parts: MemberParts): readonly Member[] {
   const { page } = facts
   const shown: readonly Shown[] = [
@@ -79,7 +89,7 @@ export function describeMembers(facts: MemberFacts, parts: MemberParts): readonl
 function client(facts: MemberFacts, { journeys, heard }: MemberParts): Shown {
   const { at, page } = facts
   const phases = (page?.masters ?? []).map((line) => clientPhase(line, heard, at))
-  // The dashboard follows one client, and a master may have another.
+  // The dashboard follows one execution client, but a master may be connected to another.
   const state =
     facts.isClientThere === false && !phases.includes('there')
       ? absent(facts, undefined)
@@ -93,20 +103,24 @@ function client(facts: MemberFacts, { journeys, heard }: MemberParts): Shown {
   if (facts.isClientThere === true && newest !== undefined && state === 'at head') {
     const blockTimeMs = Math.max(facts.blockTimeMs ?? BLOCK_TIME_MS_DEFAULT, journeys.stampedGapMs() ?? 0)
     const isStill = at - newest.bornAt > Math.max(STILL_MS_MIN, STILL_BLOCKS * blockTimeMs)
-    return isStill
-      ? { ...shown, state: 'standing still', began: newest.bornAt }
-      : { ...shown, state: 'at head' }
+    return isStill ? { ...shown, state: 'stalled', began: newest.bornAt } : { ...shown, state: 'at head' }
   }
   return { ...shown, state }
 }
 
-/** Undefined if users see a later block: the dashboard's own source lags then, and not the chain. */
+/**
+ * Returns the latest observed head, or undefined if the served head is higher. In that case the dashboard's
+ * own source lags, not the chain.
+ */
 function newestOf(journeys: Journeys, page: GatewayPage | undefined): BlockJourney | undefined {
   const newest = journeys.newest()
   return newest !== undefined && newest.number >= (page?.head?.number ?? 0) ? newest : undefined
 }
 
-/** If neither client nor feed is followed, the masters know it. */
+/**
+ * Returns the execution client's head. Falls back to the masters' reports if neither the client nor the feed
+ * is followed.
+ */
 function clientHead(
   { page, at }: MemberFacts,
   { journeys, heard }: Pick<MemberParts, 'journeys' | 'heard'>,
@@ -138,21 +152,25 @@ function master(line: GatewayPage['masters'][number], facts: MemberFacts, parts:
   const state = ((): MemberState => {
     if (!isThere) return absent(facts, parts.heard.lastMs(line.address))
     const said = masterState(phase)
-    if (conditions.includes('master/block-refused')) return 'standing still'
+    if (conditions.includes('master/block-refused')) return 'stalled'
     if (said !== 'at head' || feedHead === undefined) return said
-    if (takesNoBlock(facts, parts, own?.sinceMs ?? 0)) return 'standing still'
+    if (takesNoBlock(facts, parts, own?.sinceMs ?? 0)) return 'stalled'
     return isFarBehind(behind, blockTimeMs) ? 'catching up' : said
   })()
   return {
     ...{ id: line.id, address: line.address, role: 'master', state, head, behind },
     ...{ began: beganGone(state, line, parts), knownSince: sinceOf(line.clientSeconds, facts) },
-    active: state !== 'gone' && line.id === facts.leader,
+    active: state !== 'down' && line.id === facts.leader,
     conditions,
     levelInMs: own === undefined ? null : levelInMs(behind, own.pace, blockTimeMs),
   }
 }
 
-/** The client has had a block for long, and no master has published anything since. @param backMs when this master was back */
+/**
+ * Returns true if a block has been waiting too long and no master has published anything since.
+ *
+ * @param backMs when this master last reconnected
+ */
 function takesNoBlock({ at, blockTimeMs }: MemberFacts, { journeys }: MemberParts, backMs: number): boolean {
   const blocks = journeys.list().filter(({ replaced }) => !replaced)
   const next = blocks[blocks.findLastIndex(({ published, servedAt }) => (published ?? servedAt) !== null) + 1]
@@ -176,8 +194,8 @@ function replica(line: GatewayPage['replicas'][number], facts: MemberFacts, part
   return {
     ...{ id: line.id, address: line.address, role: 'replica', state, head, behind },
     ...{ began: beganGone(state, line, parts), knownSince: sinceOf(line.phaseSeconds, facts) },
-    // A silent gateway does not report which replicas it asks.
-    active: state !== 'gone' && facts.gatewayAt - (facts.askedAt.get(line.address) ?? 0) < ASKED_MS,
+    // Measured from the gateway's last report, because an unresponsive gateway reports no routing.
+    active: state !== 'down' && facts.gatewayAt - (facts.askedAt.get(line.address) ?? 0) < ASKED_MS,
     conditions: status?.conditions ?? line.conditions,
     levelInMs: own === undefined ? null : levelInMs(behind, own.pace, blockTimeMs),
   }
@@ -191,16 +209,24 @@ function gateway(facts: MemberFacts): Shown {
       ...{ ...shown, state: 'at head', conditions: facts.page.conditions },
       knownSince: sinceOf(facts.page.upSeconds, facts),
     }
-  const state = facts.page === undefined ? absent(facts, undefined) : 'gone'
+  const state = facts.page === undefined ? absent(facts, undefined) : 'down'
   return { ...shown, state, began: facts.page === undefined ? undefined : facts.gatewayAt }
 }
 
-/** @param lastMs when the member was last heard. A member that was heard before is gone, not starting. */
+/**
+ * Returns the state of an unreachable member: starting if it has never reported and the dashboard is new,
+ * else down.
+ *
+ * @param lastMs when the member last reported
+ */
 function absent({ at, startedAt }: MemberFacts, lastMs: number | undefined): MemberState {
-  return lastMs === undefined && at - startedAt < START_MS ? 'starting' : 'gone'
+  return lastMs === undefined && at - startedAt < START_MS ? 'starting' : 'down'
 }
 
-/** The client's time in good health is the longest that any master reports. */
+/**
+ * Returns the longest time for which any master reports that its execution client has been in its current
+ * state.
+ */
 function longest(masters: GatewayPage['masters']): number | null {
   const seconds = masters.flatMap(({ clientSeconds }) => clientSeconds ?? [])
   return seconds.length === 0 ? null : Math.max(...seconds)
@@ -210,11 +236,11 @@ function sinceOf(seconds: number | null, { gatewayAt }: MemberFacts): number | n
   return seconds === null ? null : gatewayAt - seconds * 1_000
 }
 
-/** A member counts as gone from its last message, not from the time when that was noticed. */
+/** Dates an outage from the member's last message, not from when the outage was detected. */
 function beganGone(
   state: MemberState,
   { address }: { readonly address: string },
   { heard }: MemberParts,
 ): number | undefined {
-  return state === 'gone' ? heard.lastMs(address) : undefined
+  return state === 'down' ? heard.lastMs(address) : undefined
 }

@@ -4,7 +4,7 @@ import { createLeader } from './leader.ts'
 import { medianGapMs } from '#chain/header/timestamps.ts'
 import { createPace, levelInMs } from './pace.ts'
 
-test('the time until a member is level counts the blocks that come meanwhile', () => {
+test('estimateCatchUpMs accounts for the blocks that arrive in the meantime', () => {
   const pace = createPace()
   assert.equal(levelInMs(100, pace, 1_000), null)
   pace.add(0, 0)
@@ -14,12 +14,12 @@ test('the time until a member is level counts the blocks that come meanwhile', (
   assert.deepEqual([pace.moves(3_000), pace.moves(8_000)], [true, false])
 })
 
-test('the block time is the median, so one long pause does not change it', () => {
+test('block time is a median, so one long pause does not change it', () => {
   assert.equal(medianGapMs([0, 1_000, 2_000, 60_000, 61_000]), 1_000)
   assert.equal(medianGapMs([5]), null)
 })
 
-test('a master takes over when the leader has been quiet, and not when both publish in a rush', () => {
+test('the leader changes after it stops publishing, but not when masters alternate in a burst', () => {
   const leader = createLeader()
   leader.claimed('m2')
   assert.equal(leader.name(), 'm2')

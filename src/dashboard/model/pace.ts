@@ -1,12 +1,15 @@
-/** How fast heads move: of the chain, and of a member that catches up. */
+/** Measures how fast a member's head advances, to estimate when it will have caught up with the chain. */
 
 const REMEMBERED_MS = 5_000
 
 export interface Pace {
   add(head: number, atMs: number): void
-  /** Blocks that it gains on a chain with this block time, each millisecond; undefined while that is not known. */
+  /**
+   * Returns the blocks per millisecond that the member gains on a chain with this block time, or undefined if
+   * unknown.
+   */
   gain(blockTimeMs: number): number | undefined
-  /** It has moved in the last seconds. */
+  /** Returns true if the head has advanced in the last few seconds. */
   moves(nowMs: number): boolean
 }
 
@@ -26,7 +29,10 @@ export function createPace(): Pace {
   }
 }
 
-/** Time until a member that is `behind` blocks behind has caught up; null if it is not gaining. */
+/**
+ * Estimates the milliseconds until a member that lags by `behind` blocks has caught up. Returns null if it is
+ * not gaining.
+ */
 export function levelInMs(behind: number | null, pace: Pace, blockTimeMs: number | null): number | null {
   const gain = pace.gain(blockTimeMs ?? Number.POSITIVE_INFINITY)
   return behind === null || behind === 0 || gain === undefined || gain <= 0 ? null : behind / gain

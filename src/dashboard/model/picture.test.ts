@@ -15,14 +15,14 @@ const headOf = (hash: string) => ({
   ...{ position: 1, head: refOf(hash), safe: refOf('a0'), finalized: refOf('a0') },
 })
 
-/** A cluster of one master and two replicas, which tells the picture what happens to it. */
+/** A fake cluster of one master and two replicas that reports its events to a view model. */
 class Cluster {
   readonly picture: Picture = createPicture(() => null, 0)
   at = 0
   listed: readonly string[] = REPLICAS
   #served: { readonly hash: string; readonly at: number }[] = []
 
-  /** The client makes a block each second. It reaches all members that are there within 40 ms. */
+  /** Produces a block, one per second. It reaches all running members within 40 ms. */
   block(hash: string, parent: string, replicas: readonly string[] = REPLICAS): void {
     this.at += 1_000
     this.picture.clientIs(true)
@@ -96,14 +96,14 @@ class Cluster {
   }
 }
 
-/** Five blocks, a1 to a5. */
+/** Returns a cluster that has produced five blocks, a1 to a5. */
 function running(): Cluster {
   const cluster = new Cluster()
   for (let n = 1; n <= 5; n++) cluster.block(`a${n}`, `a${n - 1}`)
   return cluster
 }
 
-test('a block is followed from the client over feed and replicas to the users', () => {
+test('the view model tracks a block from the execution client through feed and replicas to the served head', () => {
   const cluster = running()
   const { blocks, verdict, members, chain, served } = cluster.document()
   const last = blocks.at(-1)
@@ -111,30 +111,30 @@ test('a block is followed from the client over feed and replicas to the users', 
   assert.deepEqual(last?.published, { at: 5_020, by: 'm1', bytes: 900 })
   assert.deepEqual(last?.applied, { r1: 5_030, r2: 5_030 })
   assert.equal(last?.servedAt, 5_040)
-  assert.deepEqual([verdict.title, chain.blockTimeMs, served?.number], ['All is well', 1_000, 5])
+  assert.deepEqual([verdict.title, chain.blockTimeMs, served?.number], ['Healthy', 1_000, 5])
   assert.deepEqual(
     members.map(({ id, state, active }) => `${id} ${state} ${active}`),
     ['client at head true', 'm1 at head true', 'r1 at head true', 'r2 at head true', 'gateway at head true'],
   )
 })
 
-test('a replica that is lost is gone since its last word, and the page says so until it is back', () => {
+test('a lost replica is shown as down from its last message until it recovers', () => {
   const cluster = running()
   cluster.picture.memberLost('r2')
   for (let n = 6; n <= 9; n++) cluster.block(`a${n}`, `a${n - 1}`, ['r1'])
   const { verdict } = cluster.document()
-  assert.deepEqual([verdict.title, verdict.since], ['r2 is gone', 5_030])
+  assert.deepEqual([verdict.title, verdict.since], ['Replica r2 is down', 5_030])
   cluster.block('a10', 'a9')
   const { verdict: after, events, members } = cluster.document()
-  assert.equal(after.title, 'All is well')
+  assert.equal(after.title, 'Healthy')
   assert.deepEqual(
     events.map(({ text }) => text),
-    ['r2 is back after 5.0 s.', 'r2 is gone.'],
+    ['Replica r2 recovered after 5.0 s.', 'Replica r2 is down.'],
   )
   assert.equal(members.find(({ id }) => id === 'r2')?.away.length, 1)
 })
 
-test('a trouble that no state shows lasts since it was first told', () => {
+test('a problem that comes from a condition is dated from its first report', () => {
   const cluster = running()
   const since: (number | null)[] = []
   for (let i = 0; i < 3; i++) {
@@ -151,13 +151,13 @@ test('a trouble that no state shows lasts since it was first told', () => {
   assert.deepEqual(since, [5_550, 5_550, 5_550])
 })
 
-test('a reorganisation is told when users have reached the new branch', () => {
+test('a reorg is logged once the served head reaches the new branch', () => {
   const cluster = running()
   cluster.block('b4', 'a3')
   const { events, blocks } = cluster.document()
   assert.deepEqual(
     events.map(({ text }) => text),
-    ['The chain replaced 2 blocks. Users went back from block 5 to 4.'],
+    ['Reorg replaced 2 blocks. The served head rolled back from block 5 to 4.'],
   )
   assert.deepEqual(
     blocks.flatMap(({ hash, replaced }) => (replaced ? hash : [])),
@@ -165,29 +165,29 @@ test('a reorganisation is told when users have reached the new branch', () => {
   )
 })
 
-test('of a gateway that is gone nothing is claimed: no requests, no failures', () => {
+test('traffic figures are unknown while the gateway is down', () => {
   const cluster = running()
   const load = { methods: [], p50Ms: 1, p99Ms: 2 }
   cluster.picture.measured({ load, costs: new Map(), stepsDown: 0 })
   assert.equal(cluster.document().traffic.failed, 0)
   cluster.picture.gatewayLost()
   const { verdict, traffic } = cluster.document()
-  assert.deepEqual([verdict.title, traffic.failed, traffic.p50Ms], ['The gateway is gone', null, null])
+  assert.deepEqual([verdict.title, traffic.failed, traffic.p50Ms], ['Gateway is down', null, null])
 })
 
-test('a client without new blocks is told from a client that is gone', () => {
+test('the verdict distinguishes a stalled chain from an execution client that is down', () => {
   const cluster = running()
   cluster.at += 11_000
   cluster.master({ state: 'there', number: 5, behind: 0 })
   cluster.gateway(REPLICAS)
   const { verdict } = cluster.document()
-  assert.deepEqual([verdict.title, verdict.since], ['The chain stands still', 5_000])
+  assert.deepEqual([verdict.title, verdict.since], ['Chain stalled', 5_000])
   cluster.picture.clientIs(false)
   cluster.master({ state: 'away', number: 5, behind: 0 })
-  assert.equal(cluster.document().verdict.title, 'The execution client is gone')
+  assert.equal(cluster.document().verdict.title, 'Execution client is down')
 })
 
-test('a slow chain does not stand still after its client has caught up with many blocks at once', () => {
+test('a slow chain is not reported as stalled after its node imports many blocks at once', () => {
   const cluster = running()
   for (let n = 6; n <= 40; n++) {
     cluster.block(`a${n}`, `a${n - 1}`)
@@ -204,17 +204,17 @@ test('a slow chain does not stand still after its client has caught up with many
   assert.deepEqual([members[0]?.state, chain.blockTimeMs], ['at head', 12_000])
 })
 
-test('a slow chain does not stand still because the page has seen only one block of it', () => {
+test('a slow chain is not reported as stalled when only one block has been seen', () => {
   const cluster = new Cluster()
   cluster.block('a1', 'a0')
   cluster.at += 11_000
   for (const id of REPLICAS) cluster.picture.memberTold(id, cluster.replica('a1'), cluster.at)
   cluster.master({ state: 'there', number: 1, behind: 0 })
   cluster.gateway(REPLICAS)
-  assert.equal(cluster.document().verdict.title, 'All is well')
+  assert.equal(cluster.document().verdict.title, 'Healthy')
 })
 
-test('a block that the client has and no master publishes is the masters’ trouble', () => {
+test('masters are reported as stalled when they do not publish a block that the execution client has', () => {
   const cluster = running()
   cluster.at += 1_000
   cluster.picture.clientHad([{ ...refOf('a6'), parent: 'a5', transactions: 1, stampedAt: null }], cluster.at)
@@ -223,22 +223,22 @@ test('a block that the client has and no master publishes is the masters’ trou
     cluster.master({ state: 'there', number: 6, behind: 0 })
   }
   cluster.gateway(REPLICAS)
-  assert.equal(cluster.document().verdict.title, 'The master takes no new block')
+  assert.equal(cluster.document().verdict.title, 'Master stalled')
 })
 
-test('a master is there as long as the dashboard or the gateway hears it', () => {
+test('a master is up while either the dashboard or the gateway is connected to it', () => {
   const cluster = running()
   cluster.picture.memberLost('m1')
   cluster.gateway(REPLICAS)
   const state = () => cluster.document().members.find(({ id }) => id === 'm1')?.state
   assert.equal(state(), 'at head')
   cluster.picture.gatewayLost()
-  assert.equal(state(), 'gone')
+  assert.equal(state(), 'down')
   cluster.gateway(REPLICAS, 'unlinked')
-  assert.equal(cluster.document().verdict.title, 'The master is gone')
+  assert.equal(cluster.document().verdict.title, 'Master is down')
 })
 
-test('where neither client nor feed is followed, the masters tell the head of the client', () => {
+test('the head of the execution client comes from the masters if neither client nor feed is followed', () => {
   const cluster = new Cluster()
   cluster.master({ state: 'there', number: 7, behind: 0 })
   cluster.gateway([])
@@ -249,10 +249,10 @@ test('where neither client nor feed is followed, the masters tell the head of th
   ])
 })
 
-test('while users get new blocks, the dashboard’s own client or feed is no trouble of the cluster', () => {
-  for (const trouble of ['client gone', 'client stuck', 'feed stuck']) {
+test('a failure of the dashboard’s own sources is no cluster problem while the served head advances', () => {
+  for (const trouble of ['client down', 'client stuck', 'feed stuck']) {
     const cluster = running()
-    cluster.picture.clientIs(trouble !== 'client gone')
+    cluster.picture.clientIs(trouble !== 'client down')
     for (let n = 6; n <= 15; n++) {
       cluster.at += 1_000
       const block = { ...refOf(`a${n}`), parent: `a${n - 1}`, transactions: 0, stampedAt: null }
@@ -260,11 +260,11 @@ test('while users get new blocks, the dashboard’s own client or feed is no tro
       cluster.serve(block.hash)
     }
     const { verdict, members } = cluster.document()
-    assert.deepEqual([trouble, verdict.title, members[0]?.head], [trouble, 'All is well', 15])
+    assert.deepEqual([trouble, verdict.title, members[0]?.head], [trouble, 'Healthy', 15])
   }
 })
 
-test('a master that lags behind another replaces no block', () => {
+test('a master that lags behind another causes no reorg', () => {
   const cluster = running()
   cluster.picture.clientIs(false)
   cluster.feed('m2', {
@@ -277,7 +277,7 @@ test('a master that lags behind another replaces no block', () => {
   assert.deepEqual([blocks.filter(({ replaced }) => replaced), events], [[], []])
 })
 
-test('a member that the gateway names no more is forgotten after a quarter of an hour', () => {
+test('a member that the gateway no longer lists is forgotten after 15 minutes', () => {
   const absencesAfter = (ms: number) => {
     const cluster = running()
     cluster.picture.memberLost('r2')

@@ -1,7 +1,8 @@
 /**
- * Joins what the parts of a cluster tell into the one document of the page. It is pure: sources call it with
- * what they heard and when, and each of them may go and come back. Then its member's state says so, and
- * everything else continues.
+ * The dashboard's view model: merges the reports of all sources into one status document.
+ *
+ * It does no I/O. Each source passes in what it received and when. A source may disconnect and return at any
+ * time; the state of its member shows that, and the rest of the document keeps updating.
  */
 import { isBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
 import type { Status } from '#link/client.ts'
@@ -20,20 +21,20 @@ import type { Load } from './traffic.ts'
 
 /** How long a member's history is kept after the gateway stops listing it. */
 const UNLISTED_RETENTION_MS = 900_000
-/** Longest pause between two statuses of a gateway that is there: it sends two a second. */
+/** A gateway sends two statuses a second, so it counts as down after this long without one. */
 const GATEWAY_SILENT_MS = 1_250
 const SECONDS_SHOWN = 60
 
 export interface Measured {
   readonly load: Load
   readonly costs: ReadonlyMap<string, Cost>
-  /** Moves of the served head to a lower number. */
+  /** How often the served head has moved to a lower block number. */
   readonly stepsDown: number | null
 }
 
 /** Sources report through these methods. A boolean result says whether the page has something new to show. */
 export interface Picture {
-  /** New blocks of the client's chain, oldest first. */
+  /** Records new blocks of the execution client's chain, oldest first. */
   clientHad(blocks: readonly HeardBlock[], at: number): void
   clientIs(there: boolean): void
   feedTold(record: FeedRecord, at: number): boolean
@@ -43,7 +44,7 @@ export interface Picture {
   gatewayTold(page: GatewayPage, at: number): boolean
   gatewayLost(): void
   measured(measured: Measured): void
-  /** Once a second: keeps the requests of this second. */
+  /** Samples the request rate. Call it once a second. */
   tick(at: number): void
   document(at: number): ClusterStatus
 }
@@ -55,7 +56,7 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
   const leader = createLeader()
   const clocks = createClocks()
   const reorganisation = createReorganisation(journeys, diary)
-  /** Bytes of frames whose last part has not come. */
+  /** Bytes received so far for each incomplete frame. */
   const frames = new Map<string, number>()
   const askedAt = new Map<string, number>()
   const listedAt = new Map<string, number>()
@@ -80,7 +81,10 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
     ...{ at, startedAt, page, gatewayAt, askedAt, isClientThere, clientVersion, feedHead },
     ...{ isGatewayThere: isGatewayThere(at), leader: leader.name(), blockTimeMs: blockTimeMs() },
   })
-  /** Members may get a new address at each start. */
+  /**
+   * Drops members that the gateway has not listed for a while, because a member may get a new address at each
+   * start.
+   */
   const forgetUnlisted = ({ masters, replicas }: GatewayPage, at: number): void => {
     for (const { address } of [...masters, ...replicas]) listedAt.set(address, at)
     for (const [address, lastAt] of listedAt) {
@@ -95,12 +99,12 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
     const bytes = (frames.get(frame) ?? 0) + body.bytes.length
     frames.set(frame, bytes)
     if (body.index + 1 < body.count) return
-    frames.clear() // also those that a master left unfinished
+    frames.clear() // also drops frames that a master left unfinished
     feedHead = number
     journeys.heard({ number, hash, parent: body.parent, transactions: null, stampedAt: null }, at)
     journeys.published(hash, { at, by: producer, bytes })
     const before = leader.published(producer, at, blockTimeMs())
-    if (before !== undefined) diary.tell('good', `${producer} takes over from ${before}.`, at)
+    if (before !== undefined) diary.tell('good', `${producer} took over from ${before} as leader.`, at)
   }
 
   return {
@@ -115,10 +119,10 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
       const at = ownTime(writtenAtMs)
       if (body.kind === 'beat') clientVersion = body.client.version
       if (body.kind === 'framePart') frameEnded(producer, body, at)
-      // If the client is followed directly, it reports its head sooner than the feed.
+      // If the execution client is followed directly, it reports its head sooner than the feed does.
       if (body.kind === 'headEvent' && isClientThere !== true) {
         journeys.born(body.head.hash, ownTime(body.heardAtMs ?? 0))
-        // A master that lags names an ancestor of the head, which moves nothing.
+        // A lagging master reports an ancestor of the head, which is not a reorg.
         if (!journeys.isCanonical(body.head.hash)) reorganisation.headIs(body.head.hash, page?.head?.number)
       }
       return body.kind !== 'beat'
@@ -186,8 +190,10 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
 }
 
 /**
- * The document from one status of a gateway, as `drover status` has it: no blocks, no events, no costs.
- * @param at of the status, in milliseconds since 1970
+ * Builds a status document from a single gateway report, for `drover status`. It has no blocks, events or
+ * resource usage.
+ *
+ * @param at when the report was received, in Unix milliseconds
  */
 export function documentOf(page: GatewayPage, at: number): ClusterStatus {
   const picture = createPicture(() => null, Number.NEGATIVE_INFINITY)
@@ -199,7 +205,7 @@ export function documentOf(page: GatewayPage, at: number): ClusterStatus {
   return { ...document, verdict: { ...verdict, since: verdict.since === at ? null : verdict.since } }
 }
 
-/** A change of this text is shown at once. */
+/** Summarizes the fields of a report whose change is pushed to the page immediately. */
 function gistOf({ heads, replicas, masters, conditions }: GatewayPage): string {
   return [
     heads[0]?.hash,
@@ -219,11 +225,11 @@ function servedIn(page: GatewayPage | undefined, measured: Measured | undefined)
   return { number: head.number, safe, finalized, stepsDown: measured?.stepsDown ?? null }
 }
 
-/** Tells of a reorganisation when users have reached the new branch. */
+/** Tracks a reorg, and logs it once the served head has reached the new branch. */
 function createReorganisation(journeys: Journeys, diary: Diary) {
   let open: { readonly replaced: number; readonly from: number } | undefined
   return {
-    /** @param served number of the block that users see */
+    /** Sets the execution client's head. @param served the block number of the served head */
     headIs(hash: string, served: number | undefined): void {
       const replaced = journeys.headIs(hash)
       if (replaced > 0) open = { replaced: (open?.replaced ?? 0) + replaced, from: open?.from ?? served ?? 0 }
@@ -237,10 +243,10 @@ function createReorganisation(journeys: Journeys, diary: Diary) {
         number === from
           ? `stayed at block ${to}`
           : number > from
-            ? `went on to block ${to}`
-            : `went back from block ${from.toLocaleString('en')} to ${to}`
-      const what = `The chain replaced ${replaced} ${replaced === 1 ? 'block' : 'blocks'}.`
-      diary.tell(number < from ? 'watch' : 'good', `${what} Users ${how}.`, at)
+            ? `advanced to block ${to}`
+            : `rolled back from block ${from.toLocaleString('en')} to ${to}`
+      const what = `Reorg replaced ${replaced} ${replaced === 1 ? 'block' : 'blocks'}.`
+      diary.tell(number < from ? 'watch' : 'good', `${what} The served head ${how}.`, at)
     },
   }
 }

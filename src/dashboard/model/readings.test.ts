@@ -3,11 +3,11 @@ import test from 'node:test'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { bucketsOf, createReadings, quantileMs, readingOf } from './readings.ts'
 
-test('a counter grows over a minute, also where its process was started again', () => {
+test('MetricsWindow computes the increase of a counter over a minute, across process restarts', () => {
   const readings = createReadings(60_000)
   const values = [0, 100, 130, 20, 25]
   values.forEach((value, i) => readings.add(readingOf(`calls_total{m="a"} ${value}`), i * 20_000))
-  // The first reading is older than a minute: the 100 that came after it belong to the minute at its edge.
+  // The first sample is older than a minute, but the increase of 100 after it still counts toward the window.
   assert.equal(readings.grown('calls_total'), 30 + 20 + 5)
   assert.equal(readings.seconds(), 60)
   assert.equal(
@@ -18,7 +18,7 @@ test('a counter grows over a minute, also where its process was started again', 
   assert.equal(createReadings(60_000).grown('calls_total'), null)
 })
 
-test('the times that a histogram of ours counts come back as quantiles', () => {
+test('quantileMs recovers quantiles from the buckets of a histogram', () => {
   const meter = createMeterRegistry()
   const seconds = meter.histogram('seconds', 'Times.', [0.001, 0.01, 0.1])
   const readings = createReadings(60_000)

@@ -1,8 +1,12 @@
-/** Prometheus text as numbers, and how much they grew over the last minute. */
+/**
+ * Parses the Prometheus text format, and computes counter increases and histogram quantiles over a sliding
+ * window.
+ */
 
-/** Name with labels → value. */
+/** One scrape: the value of each series, keyed by metric name and labels. */
 export type Reading = ReadonlyMap<string, number>
 
+/** Parses a `/metrics` response. */
 export function readingOf(text: string): Reading {
   const reading = new Map<string, number>()
   for (const line of text.split('\n')) {
@@ -12,16 +16,18 @@ export function readingOf(text: string): Reading {
   return reading
 }
 
-/** The readings of one process over the last minute. */
+/** The recent scrapes of one process. */
 export interface Readings {
   add(reading: Reading, atMs: number): void
-  /** How much each series of a name grew, by its labels. */
+  /** Returns the increase of each series of a metric over the window, keyed by its labels. */
   growth(name: string): ReadonlyMap<string, number>
-  /** The growth of all series of a name, or of those whose labels fit; null without two readings. */
+  /**
+   * Returns the total increase of a metric's series whose labels match, or null with fewer than two scrapes.
+   */
   grown(name: string, fits?: (labels: string) => boolean): number | null
-  /** The newest value. */
+  /** Returns the latest value of a series. */
   value(series: string): number | null
-  /** Between the oldest reading and the newest. */
+  /** Returns the time between the oldest and the latest scrape. */
   seconds(): number
 }
 
@@ -29,7 +35,7 @@ export function createReadings(forMs: number): Readings {
   /** Counters adjusted for process restarts, so that growth is a single subtraction. */
   let kept: readonly { readonly atMs: number; readonly totals: Reading }[] = []
   let newest: Reading = new Map()
-  /** What the earlier processes of a counter had counted. */
+  /** The totals that each counter had reached before its process restarted. */
   const before = new Map<string, number>()
   const growth: Readings['growth'] = (name) => {
     const first = kept[0]?.totals
@@ -44,7 +50,7 @@ export function createReadings(forMs: number): Readings {
       const totals = new Map<string, number>()
       for (const [series, value] of reading) {
         const last = newest.get(series) ?? 0
-        // A counter that fell is that of a new process, and began at 0.
+        // A counter that decreased was reset to 0 by a restart.
         if (value < last) before.set(series, (before.get(series) ?? 0) + last)
         totals.set(series, value + (before.get(series) ?? 0))
       }
@@ -62,7 +68,7 @@ export function createReadings(forMs: number): Readings {
   }
 }
 
-/** Upper bound in seconds → how many were at or below it. */
+/** Cumulative histogram buckets: the number of observations at or below each upper bound, in seconds. */
 export type Buckets = ReadonlyMap<number, number>
 
 /** Adds up the buckets of a histogram's series. */

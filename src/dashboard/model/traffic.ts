@@ -1,4 +1,7 @@
-/** What users ask, and what answering takes: from the `/metrics` of gateway, replicas and masters. */
+/**
+ * Computes request rates, latencies and resource usage from the `/metrics` of the gateway, replicas and
+ * masters.
+ */
 import type { Cost, MethodLoad, Traffic } from '#dashboard/contract.ts'
 import { bucketsOf, quantileMs, type Readings } from './readings.ts'
 
@@ -6,7 +9,11 @@ const METHODS_MAX = 8
 
 export type Load = Omit<Traffic, 'perSecond' | 'failed'>
 
-/** @param gateway undefined if its metrics were never read */
+/**
+ * Returns the busiest methods, and the gateway's p50 and p99 latency.
+ *
+ * @param gateway undefined if its metrics have not been scraped
+ */
 export function loadOf(gateway: Readings | undefined, replicas: readonly Readings[]): Load {
   const edge = bucketsOf(gateway?.growth('drover_gateway_request_duration_seconds_bucket') ?? [])
   return {
@@ -22,7 +29,10 @@ export function loadOf(gateway: Readings | undefined, replicas: readonly Reading
   }
 }
 
-/** Some users ask replicas themselves, so both may have answered a method. */
+/**
+ * Merges the entries of each method. Callers may query replicas directly, so both a replica and the gateway
+ * can serve one method.
+ */
 function joined(loads: readonly MethodLoad[]): readonly MethodLoad[] {
   return [...Map.groupBy(loads, ({ method }) => method).values()].map((same) => ({
     ...(same[0] as MethodLoad),
@@ -50,7 +60,10 @@ function methodsOfReplicas(replicas: readonly Readings[]): readonly MethodLoad[]
   })
 }
 
-/** Transactions, and calls that need no replica. Their times are in those of the whole gateway only. */
+/**
+ * Returns the rates of transactions and of calls that the gateway serves itself. They have no per-method
+ * latency.
+ */
 function methodsOfGateway(gateway: Readings): readonly MethodLoad[] {
   const untimed = { p50Ms: null, p99Ms: null }
   const seconds = Math.max(1, gateway.seconds())
@@ -65,6 +78,7 @@ function methodIn(labels: string): string {
   return /method="([^"]+)"/.exec(labels)?.[1] ?? 'other'
 }
 
+/** Returns the CPU, memory and disk usage of a process, or null if it reports no memory metric. */
 export function costOf(readings: Readings): Cost | null {
   const memoryBytes = readings.value('drover_memory_anonymous_bytes')
   const cpuSeconds = readings.grown('process_cpu_seconds_total')

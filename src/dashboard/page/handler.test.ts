@@ -40,7 +40,7 @@ const next = async (stream: ByteStream): Promise<string | undefined> => {
   return parts === undefined ? undefined : fromUtf8(joinParts(parts))
 }
 
-test('a page gets the document at once, and changes that come together as one', async () => {
+test('/stream sends the document immediately and coalesces rapid changes', async () => {
   const page = pageOf()
   const body = (await page.ask({ target: '/stream' })).body as ByteStream
   const first = next(body)
@@ -54,7 +54,7 @@ test('a page gets the document at once, and changes that come together as one', 
   assert.equal(await second, 'data: {"version":6}\n\n')
 })
 
-test('the stream ends with the dashboard, and a page that leaves counts no more', async () => {
+test('/stream ends when the dashboard closes, and stops counting a page that disconnects', async () => {
   const page = pageOf()
   const [one, two] = [page.stream.open() as ByteStream, page.stream.open() as ByteStream]
   await page.clock.advance(0)
@@ -68,13 +68,13 @@ test('the stream ends with the dashboard, and a page that leaves counts no more'
   assert.equal(page.stream.isWatched(), false)
 })
 
-test('more pages than the limit are refused', async () => {
+test('/stream rejects connections beyond the limit', async () => {
   const page = pageOf()
   for (let i = 0; i < dashboardLimits.browsersMax.value; i++) assert.ok(page.stream.open())
   assert.equal((await page.ask({ target: '/stream' })).status, 503)
 })
 
-test('a name that another site points to this machine reads nothing', async () => {
+test('the handler rejects a foreign Host header, which prevents DNS rebinding', async () => {
   const page = pageOf()
   const statuses = await Promise.all(
     [HOST, 'localhost:8700', '[::1]:8700', 'evil.example', '127.0.0.1.evil.example', undefined].map(
@@ -87,13 +87,13 @@ test('a name that another site points to this machine reads nothing', async () =
 const KILL = '{"kind":"kill","id":"r2"}'
 const OWN = { host: HOST, origin: `http://${HOST}`, 'content-type': 'application/json' }
 
-test('outside of a dev cluster there are no orders', async () => {
+test('/orders is not available outside of a dev cluster', async () => {
   const order = { method: 'POST', target: '/orders', headers: OWN, body: utf8(KILL) }
   assert.equal((await pageOf().ask(order)).status, 405)
   assert.equal((await pageOf().ask({ ...order, method: 'GET' })).status, 404)
 })
 
-test('a dev cluster carries out what it has offered to its own page, and nothing else', async () => {
+test('/orders executes only the available commands, and only from the dashboard’s own origin', async () => {
   const orders: Order[] = []
   const page = pageOf({
     offers: { kill: ['r1', 'r2'], replaceBlocks: 0, request: 'curl' },
@@ -114,7 +114,7 @@ test('a dev cluster carries out what it has offered to its own page, and nothing
 
 const TOKEN = 'a token of 20 letters'
 
-test('with a token, a program sends it and a browser keeps a cookie; all others read nothing', async () => {
+test('with a token, the handler accepts a bearer header or a login cookie and rejects all other requests', async () => {
   const page = pageOf(undefined, createLogin(TOKEN))
   const host = 'drover.example:8700'
   const read = async (headers: HttpRequest['headers'], target = '/status.json'): Promise<number> =>

@@ -1,7 +1,9 @@
 /**
- * The HTTP pages of the dashboard: the files of the page, its document once (`/status.json`) and as a stream
- * (`/stream`), and orders in a dev cluster. A request for another host name is refused. Otherwise a page of
- * another site could read this one through a name that it points to this machine.
+ * The dashboard's HTTP endpoints: its static files, the status document (`/status.json`), a stream of that
+ * document (`/stream`), and commands for a dev cluster (`/orders`).
+ *
+ * Without a login, requests must have a loopback `Host` header. This prevents DNS rebinding, in which another
+ * site reads the dashboard through a name that it points at this machine.
  */
 import { messageOf } from '#lib/fault.ts'
 import type { HttpHandler, HttpRequest, HttpResponse } from '#io/net/http.ts'
@@ -16,13 +18,13 @@ export interface PageFile {
 }
 
 export interface PageParts {
-  /** By path: `/`, `/page.js`. */
+  /** Static files by path, such as `/` and `/page.js`. */
   readonly files: ReadonlyMap<string, PageFile>
   readonly document: () => ClusterStatus
   readonly stream: DocumentStream
   /** Undefined outside of a dev cluster. */
   readonly dev: () => DevControl | undefined
-  /** Undefined if everybody who reaches the page may read it. */
+  /** Undefined if the dashboard requires no authentication. */
   readonly login: Login | undefined
 }
 
@@ -42,20 +44,22 @@ export function createPageHandler(parts: PageParts): HttpHandler {
     if (path === '/live') return text(200, 'live')
     if (path !== '/stream') return text(404, 'not found')
     const body = parts.stream.open()
-    return body === undefined ? text(503, 'too many pages are open') : answer(200, 'text/event-stream', body)
+    return body === undefined
+      ? text(503, 'too many dashboard pages are open')
+      : answer(200, 'text/event-stream', body)
   }
 }
 
 function notLocal({ headers }: HttpRequest): HttpResponse | undefined {
   if (LOOPBACK_HOST.test(headers['host'] ?? '')) return undefined
-  return text(403, 'this page answers on loopback only: a proxy before it must send Host: 127.0.0.1')
+  return text(403, 'the dashboard accepts only loopback hosts: a reverse proxy must send Host: 127.0.0.1')
 }
 
 async function takeOrder(request: HttpRequest, dev: DevControl): Promise<HttpResponse> {
   if (request.method !== 'POST') return text(405, 'method not allowed')
-  if (!isFromOwnPage(request)) return text(403, 'orders come from the page itself')
+  if (!isFromOwnPage(request)) return text(403, 'commands must come from the dashboard page')
   const order = orderIn(request.body, dev.offers)
-  if (order === undefined) return text(400, 'this order is not offered')
+  if (order === undefined) return text(400, 'unknown or unavailable command')
   try {
     await dev.carryOut(order)
     return answer(204, 'text/plain', '')

@@ -1,7 +1,9 @@
 /**
- * Admits callers that know the token. Programs send it with each request (`Authorization: Bearer`), and a
- * browser types it once and keeps a cookie. The cookie is made from the token, so the dashboard stores no
- * logins, and a new token ends all visits.
+ * Token authentication for the dashboard.
+ *
+ * Programs send the token with each request (`Authorization: Bearer`). A browser submits it once in a form
+ * and receives a cookie. The cookie is derived from the token, so the dashboard stores no sessions, and
+ * changing the token logs everyone out.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
@@ -12,7 +14,7 @@ import { isSameProof } from '#net/handshake-codec.ts'
 const COOKIE = 'drover-page'
 const DAY_SECONDS = 86_400
 
-/** @returns undefined for a request that may continue, else the answer to it */
+/** Authenticates a request. @returns undefined if the request may proceed, otherwise the response to send */
 export type Login = (request: HttpRequest) => HttpResponse | undefined
 
 export function createLogin(token: string): Login {
@@ -27,7 +29,7 @@ export function createLogin(token: string): Login {
         ? redirect(
             `${COOKIE}=${pass}; Max-Age=${30 * DAY_SECONDS}; Path=/; HttpOnly; Secure; SameSite=Strict`,
           )
-        : form('This is not the token.')
+        : form('Invalid token.')
     const cookies = (headers['cookie'] ?? '').split(';').map((each) => each.trim())
     const given = cookies.find((each) => each.startsWith(`${COOKIE}=`))?.slice(COOKIE.length + 1)
     if (given !== undefined && isSameProof(digestOf(given), digestOf(pass))) return undefined
@@ -40,13 +42,13 @@ function digestOf(text: string): Uint8Array {
   return keccak256(utf8(text))
 }
 
-/** The one field of the form. */
+/** Extracts the token from the body of the login form. */
 function typedIn(body: Uint8Array): string | undefined {
   const value = /^token=([^&]*)$/.exec(goText(body))?.[1]
   try {
     return value && decodeURIComponent(value.replaceAll('+', ' ')).trim()
   } catch {
-    return undefined // no percent-encoding
+    return undefined // invalid percent-encoding
   }
 }
 

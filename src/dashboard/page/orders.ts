@@ -1,6 +1,6 @@
 /**
- * The orders that a page may give in a dev cluster. `drover dev` offers them and carries them out; no other
- * dashboard has these requests.
+ * The commands that the dashboard page can send to a dev cluster: kill a member, or trigger a reorg. Only
+ * `drover dev` provides and executes them.
  */
 import { fromUtf8 } from '#lib/bytes.ts'
 import type { HttpRequest } from '#io/net/http.ts'
@@ -10,16 +10,19 @@ export type Order = { readonly kind: 'kill'; readonly id: string } | { readonly 
 
 export interface DevControl {
   readonly offers: DevOffers
-  /** Rejects with a reason for a person. */
+  /** Executes a command. On failure it rejects with a human-readable reason. */
   carryOut(order: Order): Promise<void>
 }
 
-/** A page of another site can send a form or plain text here, but no JSON, and not with our origin. */
+/**
+ * Guards against cross-site requests. Another site can post a form or plain text here, but not JSON with our
+ * origin.
+ */
 export function isFromOwnPage({ headers }: Pick<HttpRequest, 'headers'>): boolean {
   return headers['content-type'] === 'application/json' && headers['origin'] === `http://${headers['host']}`
 }
 
-/** Undefined for anything that is not offered. */
+/** Parses a command from a request body. Returns undefined if it is malformed or not available. */
 export function orderIn(body: Uint8Array, offers: DevOffers): Order | undefined {
   let value: { readonly kind?: unknown; readonly id?: unknown } | null
   try {

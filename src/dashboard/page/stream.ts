@@ -1,6 +1,8 @@
 /**
- * Sends the document to every open page, whole each time, as server-sent events (HTML standard, 9.2). Changes that come quickly are sent
- * together. A browser that does not read as fast skips documents, because the next one is whole anyway.
+ * Streams the status document to every open page as server-sent events (HTML standard, 9.2).
+ *
+ * Rapid changes are coalesced. Each event carries the complete document, so a slow browser simply skips
+ * versions.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { utf8 } from '#lib/bytes.ts'
@@ -12,9 +14,9 @@ const BROWSERS_MAX = dashboardLimits.browsersMax.value
 export const UPDATE_INTERVAL_MS = 100
 
 export interface DocumentStream {
-  /** Something in the document is new. */
+  /** Signals that the document has changed. */
   changed(): void
-  /** For one more page; undefined if there are too many. */
+  /** Opens a stream for one page. Returns undefined if too many are open. */
   open(): ByteStream | undefined
   isWatched(): boolean
   close(): void

@@ -4,7 +4,7 @@ import { openScope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { followClient } from './client.ts'
 
-test('a client that answers more slowly than its blocks come is not asked once for each of them', async () => {
+test('followClient coalesces head notifications while the execution client is slow to respond', async () => {
   await using scope = openScope('test')
   const clock = createVirtualClock()
   const heard: [numbers: number[], at: number][] = []

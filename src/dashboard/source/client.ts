@@ -1,36 +1,36 @@
 /**
- * Follows the head of an execution client. A notice says only that the head may have moved, so the newest block is read, and those below it
- * that are not known yet.
+ * Follows the head of an execution client. A notification only signals that the head may have moved, so each
+ * one triggers a read of the latest block and of its ancestors that are not known yet.
  */
 import { Fault } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { HeardBlock } from '#dashboard/model/journeys.ts'
 
-/** More than a page shows need not be read. */
+/** Limits one read to the number of blocks that the page shows. */
 const BLOCKS_MAX = 16
 const KNOWN_MAX = 256
 
-/** A connection to an execution client that connects again by itself. */
+/** A connection to an execution client that reconnects automatically. */
 export interface ChainClient {
-  /** @throws Fault if the client refuses, or is away */
+  /** Sends a JSON-RPC request. @throws Fault if the client rejects it or is unreachable */
   call(method: string, params: readonly unknown[]): Promise<unknown>
   connected(): boolean
-  /** `onNews` runs at each new head and each new connection. */
+  /** Maintains the connection, and calls `onHead` on each new head and each new connection. */
   run(onNews: () => void, signal: AbortSignal): Promise<void>
 }
 
 export interface ClientSource {
   readonly client: ChainClient
-  /** Milliseconds since 1970. */
+  /** Returns the current time in Unix milliseconds. */
   readonly time: () => number
-  /** @param at of the notice */
+  /** Receives new blocks, oldest first. @param at when the notification arrived */
   readonly had: (blocks: readonly HeardBlock[], at: number) => void
 }
 
 export function followClient({ client, time, had }: ClientSource, scope: Scope): void {
   const known = new Set<string>()
   let reading = Promise.resolve()
-  /** The time of the last notice, while a read waits for its turn. One read covers all notices before it. */
+  /** Time of the latest notification while a read is queued. One read covers all earlier notifications. */
   let noticedAt: number | undefined
 
   const read = async (): Promise<void> => {
@@ -57,7 +57,7 @@ export function followClient({ client, time, had }: ClientSource, scope: Scope):
     noticedAt = time()
     if (isWaiting) return
     reading = reading.then(read).catch((thrown: unknown) => {
-      // The next notice, or the next connection, reads what is missing.
+      // The next notification or connection triggers a read of the missing blocks.
       if (!(thrown instanceof Fault)) throw thrown
     })
   }

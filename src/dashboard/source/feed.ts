@@ -1,4 +1,4 @@
-/** Reads what is written to the feed from now on: who publishes each block, and when. */
+/** Tails the feed from its current end, to learn which master publishes each block and when. */
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -31,7 +31,7 @@ export async function followFeed(source: FeedSource, signal: AbortSignal): Promi
       }
     } catch (thrown) {
       if (!(thrown instanceof Fault)) throw thrown
-      if (!isTold) source.log.warn('the feed is not followed', { error: thrown.message })
+      if (!isTold) source.log.warn('cannot read the feed; retrying', { error: thrown.message })
       isTold = true
     }
     source.lost()

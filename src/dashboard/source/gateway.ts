@@ -1,6 +1,6 @@
 /**
- * Follows a gateway's `/status`: reads it once, then listens to the WebSocket on which the gateway pushes it. When
- * the socket ends, this begins again. So a gateway behind a proxy without WebSockets is polled.
+ * Follows a gateway's `/status`: fetches it once over HTTP, then receives updates over a WebSocket. The cycle
+ * repeats when the socket closes, so a gateway behind a proxy without WebSocket support is polled.
  */
 import { goText } from '#lib/go-text.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -35,7 +35,7 @@ export async function followGateway(url: string, source: GatewaySource, signal: 
     } catch (thrown) {
       if (!(thrown instanceof Fault) || signal.aborted) throw thrown
       source.lost()
-      if (told === '') source.log.warn('the gateway does not tell its status', { error: thrown.message })
+      if (told === '') source.log.warn('cannot read gateway status; retrying', { error: thrown.message })
       told = thrown.message
     }
     await source.clock.sleep(PAUSE_MS, signal)
@@ -43,9 +43,10 @@ export async function followGateway(url: string, source: GatewaySource, signal: 
 }
 
 /**
- * Resolves when the socket is refused, lost or silent.
- * @returns true if it lasted for longer than a pause
- * @throws Fault dashboard/no-page
+ * Receives status updates until the socket is rejected, closes or times out.
+ *
+ * @returns true if the socket stayed open for longer than the retry delay
+ * @throws Fault dashboard/bad-endpoint
  */
 async function listen(url: string, source: GatewaySource, signal: AbortSignal): Promise<boolean> {
   const { clock } = source
@@ -83,7 +84,11 @@ async function listen(url: string, source: GatewaySource, signal: AbortSignal): 
   }
 }
 
-/** @throws Fault net/*, dashboard/other-release */
+/**
+ * Fetches a URL and returns its body as text.
+ *
+ * @throws Fault net/*, dashboard/bad-endpoint
+ */
 export async function getText(url: string, http: HttpClient, signal: AbortSignal): Promise<string> {
   const { status, body } = await http.request(url, {
     ...{ method: 'GET', signal, timeoutMs: SCRAPE_TIMEOUT_MS },
@@ -92,7 +97,7 @@ export async function getText(url: string, http: HttpClient, signal: AbortSignal
   if (status !== 200)
     throw new Fault(
       'dashboard/no-page',
-      `${url} answers with HTTP ${status}: check the address, which is the --admin-port if the gateway has one`,
+      `${url} returned HTTP ${status}: check the address, and use the --admin-port if the gateway has one`,
     )
   return goText(body)
 }
@@ -104,13 +109,13 @@ function pageIn(text: string, url: string): GatewayPage {
   } catch (thrown) {
     throw new Fault(
       'dashboard/no-page',
-      `${url}/status is not JSON: ${messageOf(thrown)}. Is a gateway there?`,
+      `${url}/status is not JSON: ${messageOf(thrown)}. Check that the address is a gateway`,
     )
   }
   const lists = [page?.heads, page?.replicas, page?.masters]
   if (lists.every((list) => Array.isArray(list))) return page as GatewayPage
   throw new Fault(
     'dashboard/no-page',
-    `${url}/status is not that of a gateway of this release: check the address, or upgrade the gateway`,
+    `${url}/status is not from a gateway of this release: check the address, or upgrade the gateway`,
   )
 }

@@ -1,6 +1,6 @@
 /**
- * Keeps a link to each replica and master, and asks nothing over it: each tells its head on every change. The members
- * that the gateway names may come and go.
+ * Maintains a link to each replica and master that the gateway lists, as that list changes. The dashboard
+ * sends no requests over these links: each member pushes its status whenever its head changes.
  */
 import { createChunks } from '#lib/chunks.ts'
 import { Fault } from '#lib/fault.ts'
@@ -24,7 +24,7 @@ export interface LinkSource {
   readonly lost: (address: string) => void
 }
 
-/** @returns a function that sets the addresses of the members to follow */
+/** Follows members until `scope` closes. @returns a function that sets the addresses to follow */
 export function followMembers(source: LinkSource, scope: Scope): (addresses: readonly string[]) => void {
   const followed = new Map<string, AbortController>()
   return (addresses) => {
@@ -44,7 +44,7 @@ export function followMembers(source: LinkSource, scope: Scope): (addresses: rea
 
 async function keep(address: string, source: LinkSource, over: AbortSignal): Promise<void> {
   while (!over.aborted) {
-    // The gateway logs why a member cannot be linked. Here it is one more member that is away.
+    // The gateway already logs why a link fails, so the dashboard only shows the member as down.
     await listen(address, source, over).catch((thrown: unknown) => {
       if (!(thrown instanceof Fault)) throw thrown
     })
@@ -53,7 +53,7 @@ async function keep(address: string, source: LinkSource, over: AbortSignal): Pro
   }
 }
 
-/** Resolves when the link has ended. @throws Fault if it was never opened */
+/** Opens a link and resolves when it closes. @throws Fault if the link cannot be opened */
 async function listen(address: string, source: LinkSource, over: AbortSignal): Promise<void> {
   const { transport, clock, random, secret } = source
   const connection = await transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })

@@ -1,4 +1,7 @@
-/** While a page is open, reads the `/metrics` of every process, and makes load and cost of up to a minute from them. */
+/**
+ * Scrapes the `/metrics` of every process while a page is open, and derives traffic and resource usage over
+ * the last minute.
+ */
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpClient } from '#io/net/http.ts'
@@ -10,13 +13,15 @@ import { getText } from './gateway.ts'
 
 const REMEMBERED_MS = 60_000
 const PAUSE_MS = 2_000
-/** Pause between two checks for an open page. */
+/** Interval between checks for an open page. */
 const ALONE_PAUSE_MS = 250
 
 export interface MeterSource {
-  /** Name of a member → its HTTP address. The gateway's name is `gateway`. */
+  /** The HTTP address of each member, by id. The gateway's id is `gateway`. */
   readonly addresses: ReadonlyMap<string, string>
-  /** The execution client's resource use, in the form of Drover's metrics; undefined if unknown. */
+  /**
+   * Returns the execution client's resource usage in the form of Drover's metrics, or undefined if unknown.
+   */
   readonly readClient: () => Reading | undefined
   readonly http: HttpClient
   readonly clock: Clock
@@ -46,7 +51,7 @@ export async function followMeters(source: MeterSource, signal: AbortSignal): Pr
   }
 }
 
-/** Undefined if the process does not answer. */
+/** Scrapes one process. Returns undefined if the request fails. */
 async function read(url: string, { http }: MeterSource, signal: AbortSignal): Promise<Reading | undefined> {
   try {
     return readingOf(await getText(`${url}/metrics`, http, signal))

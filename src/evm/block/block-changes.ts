@@ -1,4 +1,4 @@
-/** The delta of a block from what the EVM says it changed, by the definition in architecture §4. */
+/** Converts the EVM's state changes for a block into a canonical delta, as defined in `docs/feed.md` §3. */
 import type { Address } from '#chain/block/block-ref.ts'
 import { type AccountPart, type Allocate, makeDelta } from '#chain/delta/delta-builder.ts'
 import type { Delta, SlotChange } from '#chain/delta/delta.ts'
@@ -6,7 +6,11 @@ import { isActive, type Rules } from '#chain/fork/rules.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import type { BlockChange, BlockChanges } from '#wasm/evm-values.ts'
 
-/** @param view the state of the block's parent */
+/**
+ * Builds a block's delta from the changes of an EVM session.
+ *
+ * @param view the parent state
+ */
 export function deltaFrom(changes: BlockChanges, view: StateView, rules: Rules, allocate?: Allocate): Delta {
   const accounts: AccountPart[] = []
   const slots: SlotChange[] = []

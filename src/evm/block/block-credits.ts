@@ -1,4 +1,7 @@
-/** What a block does after its transactions: withdrawals or the rewards of proof of work, and the steps of its rule set. */
+/**
+ * Finalizes a block after its transactions: credits withdrawals or proof-of-work rewards, then runs the rule
+ * set's closing steps.
+ */
 import type { Block } from '#chain/block/frame.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Evm } from '#wasm/evm.ts'
@@ -9,8 +12,9 @@ const GWEI = 1_000_000_000n
 const ETHER = 10n ** 18n
 
 /**
- * A zero credit creates no account (EIP-161), so it is skipped before Amsterdam. From Amsterdam on, it lists the
- * account as touched (EIP-7928).
+ * Applies withdrawals or rewards and the rule set's closing steps. A zero credit creates no account
+ * (EIP-161), so it is skipped before Amsterdam. From Amsterdam on, it marks the account as touched
+ * (EIP-7928).
  */
 export function creditBlock(evm: Evm, block: Block, rules: Rules): Failure | undefined {
   const credits = isActive(rules, 'merge') ? withdrawals(block) : rewardsOf(block, rules)
@@ -25,7 +29,10 @@ function withdrawals({ withdrawals: list = [] }: Block): Credit[] {
   return list.map(({ address, amount }) => ({ address, wei: amount * GWEI }))
 }
 
-/** Of the block, then of each ommer. Proof of work: Yellow Paper §11.3, EIP-649, EIP-1234. */
+/**
+ * Computes the proof-of-work rewards in wei: the miner's first, then each ommer's (Yellow Paper §11.3,
+ * EIP-649, EIP-1234).
+ */
 export function rewardsOf({ header, ommers }: Pick<Block, 'header' | 'ommers'>, rules: Rules): Credit[] {
   if (rules.set.sealing !== 'work') return []
   const reward = ETHER * (isActive(rules, 'constantinople') ? 2n : isActive(rules, 'byzantium') ? 3n : 5n)

@@ -24,14 +24,14 @@ import { environmentOf } from '#evm/environment.ts'
 import type { Failure } from './system-calls.ts'
 import { transactionRunner } from './transaction-runner.ts'
 
-/** What a block has done. */
+/** The results of running a block. */
 export interface Run {
   readonly receipts: readonly Receipt[]
-  /** EIP-7685: type ‖ data each, in the order of their types; undefined before Prague. */
+  /** Execution requests (EIP-7685), each as type ‖ data, ordered by type. Undefined before Prague. */
   readonly requests: readonly Uint8Array[] | undefined
   readonly delta: Delta
   readonly gasUsed: bigint
-  /** RLP of its access list (EIP-7928), from Amsterdam on. */
+  /** RLP of the block access list (EIP-7928), from Amsterdam on. */
   readonly accessList?: Uint8Array | undefined
 }
 
@@ -39,7 +39,10 @@ export function needsSteps(rules: Rules): boolean {
   return !isActive(rules, 'byzantium') || rules.isDaoFork === true
 }
 
-/** @param trie the rows of the parent's state trie, without which no receipt before Byzantium can be made */
+/**
+ * Executes a block with one EVM session per transaction. `trie` holds the rows of the parent's state trie,
+ * which receipts before Byzantium require.
+ */
 export function runInSteps(
   block: Block,
   rules: Rules,
@@ -49,7 +52,7 @@ export function runInSteps(
   const hasRoots = !isActive(rules, 'byzantium')
   if (hasRoots && trie === undefined)
     return {
-      reason: 'receipts before Byzantium hold state roots, which need a store with a state trie (--trie)',
+      reason: 'pre-Byzantium receipts contain state roots, which require a store with a state trie (--trie)',
     }
   const state = new StagedState(view)
   const rows = stagedRows(trie ?? { get: () => undefined })
@@ -86,7 +89,7 @@ export function runInSteps(
     const stateRoot = rootAfter(delta)
     if (stateRoot !== undefined) receipts.push({ ...(receipts.pop() as Receipt), outcome: { stateRoot } })
   }
-  const rewards = step(() => creditBlock(evm, block, rules)) // no receipt has the root after them
+  const rewards = step(() => creditBlock(evm, block, rules)) // no receipt has the post-reward root
   if ('reason' in rewards) return rewards
   const gasUsed = receipts.at(-1)?.cumulativeGasUsed ?? 0n
   return { receipts, requests: undefined, delta: state.net(), gasUsed }

@@ -1,4 +1,4 @@
-/** One transaction of a block, in the EVM session that is open. */
+/** Executes one transaction of a block in the open EVM session and builds its receipt. */
 import type { Block } from '#chain/block/frame.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
@@ -6,7 +6,7 @@ import { isSystem, type Transaction } from '#chain/transaction/transaction.ts'
 import { type Failure, failureOf } from './system-calls.ts'
 import type { TransactionRunner } from './transaction-runner.ts'
 
-/** What a block counts of its transactions' gas, beside what receipts say (EIP-8037). */
+/** The block's two gas totals, which are tracked separately from the gas in receipts (EIP-8037). */
 export interface BlockGas {
   regular: bigint
   state: bigint

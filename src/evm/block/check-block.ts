@@ -1,6 +1,6 @@
 /**
- * Executes a block and compares it with its header: its number and lists before the execution, gas, receipts,
- * bloom, requests and access list after it. Only the state root is left to the caller.
+ * Validates a block by executing it. The number and body are compared with the header before execution; gas,
+ * receipts, bloom, requests and the access list afterwards. Only the state root is left to the caller.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
@@ -11,21 +11,26 @@ import type { MissingKey } from '#wasm/evm-values.ts'
 import { assert } from '#lib/assert.ts'
 import { type ExecutedBlock, executeBlock, type Execution } from './execute-block.ts'
 
-/** A block that is not what its header says. */
+/** A block that does not match its header. */
 export interface DifferentBlock {
   readonly kind: 'different'
   readonly difference: Difference
-  /** Present where the view lacks state. Then nothing is known about the block. */
+  /** Present if the view lacks state, in which case the block may still be valid. */
   readonly missing?: readonly MissingKey[]
 }
 
-/** @throws what `executeBlock` throws */
+/**
+ * Executes a block on its parent's state and checks everything in the header except the state root.
+ *
+ * @returns the execution results, or the first mismatch
+ * @throws the same errors as `executeBlock`
+ */
 export function checkBlock(
   block: Block,
   rules: Rules,
   { parent, view, ...execution }: Execution & { readonly parent: BlockRef; readonly view: StateView },
 ): ExecutedBlock | DifferentBlock {
-  assert(block.header.parentHash === parent.hash, 'a block is executed on its parent')
+  assert(block.header.parentHash === parent.hash, 'block must be executed on its parent')
   const before = numberDifference(block, parent) ?? blockDifference(block)
   if (before !== undefined) return { kind: 'different', difference: before }
   const executed = executeBlock(block, rules, view, execution)

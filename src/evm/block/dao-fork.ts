@@ -1,6 +1,6 @@
 /**
- * The DAO fork (EIP-779): at its block, before the first transaction, the balances of these accounts move to one contract, from which their
- * owners could take them back.
+ * The DAO fork (EIP-779). Before the first transaction of the fork block, the balances of the listed accounts
+ * move to a refund contract, from which their owners could withdraw them.
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import { bigintFrom, fromHex, toHex } from '#lib/bytes.ts'
@@ -10,7 +10,10 @@ import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/s
 
 const REFUNDS = fromHex('0xbf4ed7b27f1d666546e30d74d50d173d20bca754')
 
-/** The changes, by what `view` has before them. An account that is not there is made, as geth makes it, unless EIP-161 forbids it. */
+/**
+ * Computes the fork's account changes on top of `view`. As in geth, non-existent accounts are created unless
+ * EIP-161 forbids it.
+ */
 export function daoTransition(view: StateView, rules: Rules): AccountChange[] {
   let moved = 0n
   const changes: AccountChange[] = []
@@ -48,7 +51,7 @@ function isEmpty({ nonce, balance, codeHash }: Account): boolean {
   return nonce === 0n && balance === 0n && toHex(codeHash) === EMPTY_CODE_HASH
 }
 
-/** In the order of their bytes. */
+/** The drained accounts, sorted by address. */
 const DRAINED = [
   '005f5cee7a43331d5a3d3eec71305925a62f34b6', '0101f3be8ebb4bbd39a2e3b9a3639d4259832fd9', '057b56736d32b86616a10f619859c6cd6f59092a',
   '06706dd3f2c9abf0a21ddcc6941d9b86f0596936', '0737a6b837f97f46ebade41b9bc3e1c509c85c53', '07f5c1e1bc2c93e0402f23341973a0e043f7bf8a',

@@ -66,7 +66,7 @@ function differenceOf(outcome: ReturnType<typeof deriveBlock>): Difference {
   return 'difference' in outcome ? outcome.difference : assert.fail('the block was proven')
 }
 
-test('a block is proven from a witness alone, with the values that its delta replaces', () => {
+test('deriveBlock verifies a block from a witness alone and returns the replaced values', () => {
   const { block, witness, world, rules } = scene()
   const whole = executeBlock(block, rules, world.view)
   if (whole.kind === 'refused') assert.fail(whole.reason)
@@ -82,19 +82,19 @@ test('a block is proven from a witness alone, with the values that its delta rep
   assert.deepEqual([frame.level, frame.source], ['root', 'witness'])
 })
 
-test('a witness with an altered or missing part proves nothing, and an additional part changes nothing', () => {
+test('deriveBlock fails on altered or missing witness entries and ignores extra ones', () => {
   const { block: unsealed, witness: whole, world, rules } = scene()
   const block = sealBlock(unsealed, world)
   const parts = ['state', 'codes', 'headers'] as const
   const derive = (witness: Witness): ReturnType<typeof deriveBlock> => {
-    dropInstances() // the EVM keeps codes that it has run
+    dropInstances() // the EVM caches code that it has run
     return deriveBlock(block, rules, witness)
   }
   const without = (witness: Witness, part: keyof Witness, i: number): Witness => ({
     ...witness,
     [part]: witness[part].toSpliced(i, 1),
   })
-  // Only what is needed: a part stays if the block cannot be proven without it.
+  // Minimize the witness: keep an entry only if the block cannot be verified without it.
   let witness = whole
   for (const part of parts)
     for (let i = witness[part].length - 1; i >= 0; i--) {
@@ -117,7 +117,7 @@ test('a witness with an altered or missing part proves nothing, and an additiona
     }
 })
 
-test('a block with a wrong field, or from before Cancun, is refused by the name of the field', () => {
+test('deriveBlock rejects a wrong header field or a pre-Cancun block and names the field', () => {
   const { block: unsealed, witness, world, rules } = scene()
   const block = sealBlock(unsealed, world)
   const changed = (fields: object): Block => ({

@@ -1,7 +1,7 @@
 /**
- * Proves a block without a store. The block is executed on the state that a witness has of its parent, and the
- * parent's trie is changed by the delta. Its root must be the header's. So a wrong, missing or additional change
- * cannot pass, from any source.
+ * Stateless block verification. The block is executed on the parent state in a witness, the resulting delta
+ * is applied to the parent's trie, and the new root must equal the header's. A wrong, missing or extra change
+ * therefore cannot pass, whatever its source.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Block, type Frame, refOf, type Source } from '#chain/block/frame.ts'
@@ -20,8 +20,11 @@ import { checkBlock } from './check-block.ts'
 import type { ExecutedBlock } from './execute-block.ts'
 
 /**
- * A difference in the field `witness` names what the witness lacks. It says nothing about the block.
- * @throws Fault core/trap; chain/rlp, chain/malformed where the chain itself commits to malformed data
+ * Executes a block on a witness and verifies it against its header, including the state root.
+ *
+ * @returns the frame, or the first mismatch. A mismatch in the field `witness` names what the witness lacks,
+ *   and does not mean that the block is invalid.
+ * @throws Fault wasm/trap; chain/rlp or chain/malformed if the chain itself commits to malformed data
  */
 export function deriveBlock(
   block: Block,
@@ -43,13 +46,13 @@ export function deriveBlock(
   return { difference: assumed === undefined ? difference : lack(`the trie node ${assumed.hash}`) }
 }
 
-/** The state of the block's parent, as far as the witness has it. */
+/** Builds a view of the parent state from a witness. */
 export function stateBefore(
   { header }: Block,
   rules: Rules,
   witness: Witness,
 ): { readonly parent: BlockRef; readonly view: ProvenState } | { readonly difference: Difference } {
-  // Earlier blocks may clear a storage, whose slots no witness lists by their keys.
+  // Earlier blocks may clear an account's storage, and a witness does not list the keys of those slots.
   if (!isActive(rules, 'cancun'))
     return { difference: { field: 'fork', expected: 'cancun or later', computed: rules.fork } }
   const ancestors = ancestorsOf(header, witness.headers)
@@ -67,7 +70,9 @@ export function frameOf(
   return { block, receipts, delta, deltaHash, before, source, senders: 'claimed', level: 'root' }
 }
 
-/** Call it once, because the view then has some of the changes. */
+/**
+ * Compares the state root after `delta` with the header's. Call it only once, because it modifies the view.
+ */
 export function rootDifference({ header }: Block, view: ProvenState, delta: Delta): Difference | undefined {
   try {
     const root = view.rootAfter(delta)
@@ -79,7 +84,12 @@ export function rootDifference({ header }: Block, view: ProvenState, delta: Delt
   }
 }
 
-/** @param view after `rootDifference`. A witness need not have the account, if the block leaves it alone. */
+/**
+ * Checks `withdrawalsRoot` on chains where it is an account's storage root. The witness need not contain that
+ * account if the block does not touch it.
+ *
+ * @param view the view after `rootDifference` has run
+ */
 export function withdrawalsDifference(
   { header }: Block,
   { set }: Rules,

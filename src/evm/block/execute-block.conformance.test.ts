@@ -20,7 +20,7 @@ import { executeBlock } from './execute-block.ts'
 import { MapState } from '#evm/testing/map-state.ts'
 
 test(
-  'every block of the conformance chain gives the gas, receipts, bloom, requests and state root of its header',
+  'executeBlock reproduces the gas, receipts, bloom, requests and state root of every conformance chain block',
   needs('execution-apis'),
   () => {
     const dir = testData('execution-apis')
@@ -59,7 +59,7 @@ test(
   },
 )
 
-/** Whatever a delta lists differs from the state before. */
+/** Asserts that every entry of the delta differs from the previous state. */
 function assertNet(delta: Delta, before: MapState): void {
   for (let i = 0; i < delta.accounts.count; i++) {
     const { address, after } = accountAt(delta, i)

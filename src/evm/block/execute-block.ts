@@ -1,7 +1,7 @@
 /**
- * Executes a whole block over the state of its parent: system calls, transactions, requests, withdrawals or rewards. Gives receipts,
- * requests and the net delta; comparing them with the header is the caller's. Frontier to Amsterdam; receipts before Byzantium hold
- * intermediate state roots, so those blocks need the parent's state trie.
+ * Executes a block on its parent's state: system calls, transactions, requests, and withdrawals or rewards.
+ * Supports Frontier to Amsterdam. Receipts before Byzantium contain intermediate state roots, so those blocks
+ * also need the parent's state trie.
  */
 import type { Delta } from '#chain/delta/delta.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
@@ -25,12 +25,12 @@ import { transactionRunner } from './transaction-runner.ts'
 export interface ExecutedBlock {
   readonly kind: 'executed'
   readonly receipts: readonly Receipt[]
-  /** EIP-7685: type ‖ data each, in the order of their types; undefined before Prague. */
+  /** Execution requests (EIP-7685), each as type ‖ data, ordered by type. Undefined before Prague. */
   readonly requests: readonly Uint8Array[] | undefined
   readonly delta: Delta
   readonly deltaHash: Uint8Array
   readonly gasUsed: bigint
-  /** RLP of its access list (EIP-7928), from Amsterdam on. */
+  /** RLP of the block access list (EIP-7928), from Amsterdam on. */
   readonly accessList?: Uint8Array
 }
 
@@ -43,17 +43,22 @@ export interface RefusedBlock extends Failure {
 }
 
 const U64_MAX = (1n << 64n) - 1n
-/** The blob base fee is e to this at most: just below 2^128 wei. */
+/** The largest exponent of the blob base fee: e^88 is just below 2^128 wei. */
 const BLOB_FEE_EXPONENT_MAX = 88n
 
 export interface Execution {
-  /** The rows of the parent's state trie, for receipts before Byzantium (refused without). */
+  /** The rows of the parent's state trie. Blocks before Byzantium are rejected without them. */
   readonly trie?: TrieReader | undefined
-  /** Asked before each transaction, and while code runs. */
+  /** Called before each transaction and periodically while code runs. It may throw to abort execution. */
   readonly pace?: Pace
 }
 
-/** @throws Fault core/trap; what the view or the pace throws */
+/**
+ * Executes a block and returns its receipts, requests and net delta, or the reason why it cannot be executed.
+ * The caller must compare the results with the header; see `checkBlock`.
+ *
+ * @throws Fault wasm/trap, and anything that `view` or `pace` throws
+ */
 export function executeBlock(
   block: Block,
   rules: Rules,
@@ -66,7 +71,7 @@ export function executeBlock(
     ? runInSteps(block, rules, view, { trie, pace })
     : runAtOnce(block, rules, view, pace)
   if ('reason' in run) return { kind: 'refused', ...run }
-  // Here and below the fields are listed: spreading `run` is slow enough to show in an empty block.
+  // Fields are listed explicitly here and below, because spreading `run` measurably slows an empty block.
   const { receipts, requests, gasUsed, delta, accessList } = run
   const hash = deltaHash(delta)
   return {
@@ -123,8 +128,8 @@ function runBlock(evm: Evm, block: Block, rules: Rules, pace: Pace): Failure | O
 }
 
 /**
- * Refuses numbers that are too large for the core; no real chain reaches them. Also refuses more blobs than
- * the fork allows (EIP-4844).
+ * Rejects header values that are too large for revm, which no real chain reaches, and more blobs than the
+ * fork allows (EIP-4844).
  */
 export function impossibleHeader({ header }: Pick<Block, 'header'>, { blob }: Rules): Failure | undefined {
   const { gasLimit, baseFeePerGas = 0n, blobGasUsed = 0n, excessBlobGas = 0n } = header

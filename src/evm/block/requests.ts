@@ -1,4 +1,7 @@
-/** A block's requests to the consensus layer (EIP-7685): deposits from logs, withdrawals and consolidations from system contracts. */
+/**
+ * Collects a block's execution requests for the consensus layer (EIP-7685): deposits from logs, and
+ * withdrawals and consolidations from system contracts.
+ */
 import type { Log, Receipt } from '#chain/transaction/receipt.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Evm } from '#wasm/evm.ts'
@@ -12,7 +15,10 @@ const BUILDER_DEPOSITS = fromHex('0x0000bff46984e3725691fa540a8c7589300d8282')
 const BUILDER_EXITS = fromHex('0x000064d678505ad48f8ccb093bc65613800e8282')
 const DEPOSIT_EVENT = fromHex('0x649bbc62d0e31342afea4e5cd82d4049e7e1ee912fc0889aa790803be39038c5')
 
-/** EIP-6110: where each field of a DepositEvent starts, and its bytes: public key, credentials, amount, signature, index. */
+/**
+ * Offset and length of each field of a DepositEvent (EIP-6110): public key, credentials, amount, signature,
+ * index.
+ */
 const DEPOSIT_FIELDS = [
   { at: 160, bytes: 48 },
   { at: 256, bytes: 32 },
@@ -22,7 +28,10 @@ const DEPOSIT_FIELDS = [
 ] as const
 const DEPOSIT_BYTES = 576
 
-/** type ‖ data each, in the order of their types, those without data too (the requests hash leaves them out). */
+/**
+ * Returns the block's requests, each as type ‖ data, ordered by type. Requests without data are included,
+ * although the requests hash skips them.
+ */
 export function collectRequests(
   evm: Evm,
   receipts: readonly Receipt[],
@@ -41,8 +50,8 @@ export function collectRequests(
         ] as const)
       : []),
   ] as const) {
-    // EIP-7002 and 7251 refuse a block if the contract has no code. Drover accepts it, because anvil has no
-    // such code and the header's requests hash checks the result.
+    // EIP-7002 and EIP-7251 invalidate a block if the contract has no code. Drover accepts it, because anvil
+    // lacks these contracts and the header's requests hash verifies the result.
     const outcome = evm.systemCall(address, new Uint8Array(0))
     if (outcome.kind !== 'success') return failureOf(`the system call for requests of type ${type}`, outcome)
     requests.push(concatBytes(Uint8Array.of(type), outcome.output))
@@ -50,7 +59,7 @@ export function collectRequests(
   return requests
 }
 
-/** The requests, with the deposits of these receipts as the first. */
+/** Returns the requests with the first one replaced by the deposits in these receipts. */
 export function withDeposits(
   requests: readonly Uint8Array[],
   receipts: readonly Receipt[],
@@ -65,13 +74,17 @@ export function withDeposits(
     : deposits
 }
 
-/** EIP-6110: the data of all deposits, one after another. */
+/**
+ * Extracts the deposit request data from the deposit contract's logs and concatenates it (EIP-6110).
+ *
+ * @returns a failure if a deposit event is malformed
+ */
 export function depositsIn(logs: readonly Log[], { depositContract }: Rules): Uint8Array | Failure {
   const parts: Uint8Array[] = []
   for (const { address, topics, data } of logs) {
     if (depositContract === undefined || !equalBytes(address, depositContract)) continue
     if (topics[0] === undefined || !equalBytes(topics[0], DEPOSIT_EVENT)) continue
-    if (!isDepositEvent(data)) return { reason: 'a deposit event is not of its layout (EIP-6110)' }
+    if (!isDepositEvent(data)) return { reason: 'invalid deposit event layout (EIP-6110)' }
     for (const { at, bytes } of DEPOSIT_FIELDS) parts.push(data.subarray(at + 32, at + 32 + bytes))
   }
   return concatBytes(...parts)

@@ -1,4 +1,7 @@
-/** What happens in a block before its first transaction: the steps of its rule set, EIP-4788 and EIP-2935. */
+/**
+ * Runs what precedes a block's first transaction: the rule set's opening steps and the system calls of
+ * EIP-4788 and EIP-2935.
+ */
 import type { Header } from '#chain/header/header.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Evm } from '#wasm/evm.ts'
@@ -16,7 +19,10 @@ export interface Failure {
 const BEACON_ROOTS = fromHex('0x000f3df6d732807ef1319fb7b8bb8522d0beac02')
 const BLOCK_HASHES = fromHex('0x0000f90827f1c53a10cb7a02335b175320002935')
 
-/** A call to an address without code does nothing, as both EIPs want. */
+/**
+ * Runs the opening steps and system calls. As both EIPs require, calling an address without code has no
+ * effect.
+ */
 export function callBeforeTransactions(evm: Evm, header: Header, rules: Rules): Failure | undefined {
   const failure = takeSteps(evm, rules.set.before?.(header) ?? [])
   if (failure !== undefined) return failure
@@ -27,19 +33,22 @@ export function callBeforeTransactions(evm: Evm, header: Header, rules: Rules): 
     calls.push(['block hashes (EIP-2935)', BLOCK_HASHES, fromHex(header.parentHash)])
   for (const [what, address, data] of calls) {
     const outcome = evm.systemCall(address, data)
-    // Both EIPs ignore what the contract says; only an unfinished call is a failure.
+    // Both EIPs ignore the contract's result, so only a call that could not run is a failure.
     if (outcome.kind === 'missing' || outcome.kind === 'invalid')
       return failureOf(`the system call for ${what}`, outcome)
   }
   return undefined
 }
 
-/** Makes the changes that a rule set wants outside transactions. A call that fails changes nothing, and the block goes on. */
+/**
+ * Applies a rule set's state changes outside transactions. A call that fails changes nothing, and the block
+ * continues.
+ */
 export function takeSteps(evm: Evm, steps: readonly Step[]): Failure | undefined {
   for (const step of steps) {
     const outcome = step.kind === 'calls' ? evm.systemCalls(step.calls) : evm.setCode(step.address, step.code)
     if (outcome !== 'done' && (outcome.kind === 'missing' || outcome.kind === 'invalid'))
-      return failureOf(`the ${step.kind} of the chain's protocol`, outcome)
+      return failureOf(`the chain-specific ${step.kind} step`, outcome)
     if (step.kind === 'code' && step.balance > 0n && balanceOf(step.address, evm) === 0n)
       evm.credit([{ address: step.address, wei: step.balance }])
   }
@@ -49,7 +58,7 @@ export function takeSteps(evm: Evm, steps: readonly Step[]): Failure | undefined
 export function failureOf(what: string, outcome: EvmOutcome): Failure {
   switch (outcome.kind) {
     case 'missing':
-      return { reason: `${what} reads state that is not here`, missing: outcome.keys }
+      return { reason: `${what} reads state that is not available locally`, missing: outcome.keys }
     case 'invalid':
     case 'halt':
       return { reason: `${what} failed: ${outcome.reason}` }

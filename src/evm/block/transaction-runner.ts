@@ -1,4 +1,7 @@
-/** Runs the transactions of a block in the open session of the EVM, each on the terms that the chain's rule set gives it. */
+/**
+ * Runs a block's transactions in the open EVM session, applying the options that the chain's rule set defines
+ * for each.
+ */
 import type { Address } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
 import type { BlockState } from '#chain/fork/rule-set.ts'
@@ -33,13 +36,12 @@ export function transactionRunner(
     if (!set.transactionTypes.includes(wanted.type))
       return {
         kind: 'invalid',
-        reason: `the rules of this chain have no transactions of type ${wanted.type}`,
+        reason: `this chain allows no transactions of type ${wanted.type}`,
       }
-    if (isImpossible(wanted))
-      return { kind: 'invalid', reason: 'it has a price or chain id beyond all bounds' }
+    if (isImpossible(wanted)) return { kind: 'invalid', reason: 'gas price or chain id is out of range' }
     if (termsOf === undefined) return evm.transact(wanted, watcher)
     if (isSystem(transaction) && !equalBytes(transaction.from, wanted.from))
-      return { kind: 'invalid', reason: 'its bytes name another sender' }
+      return { kind: 'invalid', reason: 'the transaction encodes another sender' }
     const { payment, nonce = wanted.nonce, calls, ...counted } = termsOf(transaction)
     if (missing.length > 0) return { kind: 'missing', keys: missing }
     return calls === undefined
@@ -48,7 +50,11 @@ export function transactionRunner(
   }
 }
 
-/** @param missing gets the keys that the host does not have */
+/**
+ * Adapts the EVM session to `BlockState`.
+ *
+ * @param missing collects the keys that are not available locally
+ */
 function stateOf(evm: Evm, missing: MissingKey[]): BlockState {
   return {
     nonce(address) {
@@ -82,7 +88,7 @@ function isImpossible({
   return [gasPrice, priorityFee, maxFeePerBlobGas].some((price) => price > U128_MAX) || chainId > U64_MAX
 }
 
-/** A block's transaction as the core takes it. */
+/** Converts a block's transaction to the EVM's input format. */
 export function transactionFor(t: Transaction, from: Address): EvmTransaction {
   const { type, to, gasLimit: gas, value, nonce, chainId, data } = t
   return {

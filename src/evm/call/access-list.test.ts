@@ -17,7 +17,7 @@ function accessOf(world: World, input: CallInput) {
   return { list, outcome }
 }
 
-test('the list has what the call touches, but for accounts that are warm anyway', () => {
+test('findAccessList lists touched keys, except for accounts that are always warm', () => {
   const balances = `0x${toHex(address(3)).slice(2)} BALANCE POP CALLER BALANCE POP 4 BALANCE POP`
   const world = createWorld({ 2: { code: code(`7 SLOAD POP ${balances}`) } })
   assert.deepEqual(accessOf(world, { to: address(2) }).list, [
@@ -26,7 +26,7 @@ test('the list has what the call touches, but for accounts that are warm anyway'
   ])
 })
 
-test('the list is complete where the code takes another way once a slot is warm', () => {
+test('findAccessList converges when warming a slot changes the code path', () => {
   // Reads slot 1, and slot 9 too if that cost less than 1,000 gas. `.10` is LT, and 0 stands for the last byte.
   const bytes = code('GAS 1 SLOAD POP GAS SWAP1 SUB 1000 SWAP1 .10 ISZERO 0 JUMPI 9 SLOAD POP JUMPDEST')
   bytes[bytes.indexOf(0x57) - 1] = bytes.length - 1
@@ -36,13 +36,13 @@ test('the list is complete where the code takes another way once a slot is warm'
   assert.equal(outcome.kind, 'returned')
 })
 
-test('a call that reverts has a list too', () => {
+test('findAccessList returns a list for a call that reverts', () => {
   const world = createWorld({ 2: { code: code('5 SLOAD POP 0 0 REVERT') } })
   const { list, outcome } = accessOf(world, { to: address(2) })
   assert.deepEqual([list, outcome.kind], [[[toHex(address(2)), [5n]]], 'reverted'])
 })
 
-test('a list that the gas does not pay for is refused', () => {
+test('findAccessList rejects a call whose gas does not cover the list', () => {
   const world = createWorld({ 2: { code: code('5 SLOAD') } })
   const { outcome } = accessOf(world, { to: address(2), gas: 24_000n })
   assert.equal(outcome.kind === 'refused' && outcome.cause, 'intrinsicGas')

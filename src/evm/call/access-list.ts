@@ -1,6 +1,6 @@
 /**
- * The access list of a call (EIP-2930), found as geth's eth_createAccessList finds it: the call runs with the list of the
- * run before, until a run has the same.
+ * Implements `eth_createAccessList` (EIP-2930) as geth does: the call is repeated with the access list of the
+ * previous run until the list stops changing.
  */
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { createdAddress, recoverAuthority } from '#chain/transaction/sender.ts'
@@ -15,14 +15,18 @@ import type { CallContext, CallInput, CallOutcome, CallRunner } from './call.ts'
 
 export interface FoundAccess {
   readonly accessList: readonly AccessListItem[]
-  /** Of the call with this list. */
+  /** The outcome of the call with this list. */
   readonly outcome: CallOutcome
 }
 
 const NOBODY = new Uint8Array(20)
 const NONCE_MAX = (1n << 64n) - 1n
 
-/** @param input with its nonce, from which the address of a created contract follows */
+/**
+ * Computes the access list of a call, and returns it with the outcome of the last run.
+ *
+ * @param input must include the nonce, which determines the address of a created contract
+ */
 export function findAccessList(caller: CallRunner, input: CallInput, context: CallContext): FoundAccess {
   const own = environmentOf(context.header, context.rules, 'call')
   const environment = {
@@ -56,7 +60,7 @@ function warmAddresses(input: CallInput, { chainId: own, ...version }: EvmEnviro
   return out
 }
 
-/** Both in the order of addresses and keys. */
+/** Compares two lists that are both sorted by address and key. */
 function isSame(a: readonly AccessListItem[], b: readonly AccessListItem[]): boolean {
   const bytesOf = (list: readonly AccessListItem[]): Uint8Array =>
     encodeRlp(list.map(({ address, storageKeys }) => [address, storageKeys]))

@@ -27,7 +27,7 @@ function wordOf(outcome: ReturnType<typeof runCode>): bigint {
   return outcome.kind === 'returned' ? bigintFrom(outcome.output) : -1n
 }
 
-test('code that fails is told in geth’s words', () => {
+test('call reports EVM halts with geth’s messages', () => {
   const cases: [code: Uint8Array, words: string][] = [
     [code('INVALID'), 'invalid opcode: INVALID'],
     [code('.0c'), 'invalid opcode: opcode 0xc not defined'],
@@ -51,7 +51,7 @@ test('code that fails is told in geth’s words', () => {
   assert.equal(before.kind === 'halted' && before.reason, 'invalid opcode: PUSH0')
 })
 
-test('storage is not written with the last gas of a call', () => {
+test('SSTORE fails when too little gas remains (reentrancy sentry)', () => {
   const outcome = runCode(code('1 0 SSTORE'), { gas: 21_000n + 2_300n + 6n })
   assert.equal(
     outcome.kind === 'halted' && outcome.reason,
@@ -59,7 +59,7 @@ test('storage is not written with the last gas of a call', () => {
   )
 })
 
-test('what contradicts itself or its chain is refused before anything is looked at', () => {
+test('call rejects conflicting arguments or a wrong chain id before any other check', () => {
   const world = createWorld({})
   const reasonOf = (input: CallInput) => {
     const outcome = callAt(world, { value: ETHER, ...input })
@@ -74,7 +74,7 @@ test('what contradicts itself or its chain is refused before anything is looked 
   ])
 })
 
-test('lengths that no modexp may have are out of gas where they could not be paid for', () => {
+test('oversized MODEXP lengths report out of gas if the call cannot pay for them', () => {
   const lengths = (...numbers: bigint[]) => concatBytes(...numbers.map((n) => bigintTo(n, 32)))
   const reasonOf = (input: Uint8Array) => {
     const outcome = callAt(createWorld({}, 'osaka'), { to: bigintTo(5n, 20), input })
@@ -89,11 +89,11 @@ test('lengths that no modexp may have are out of gas where they could not be pai
   assert.equal(reasonOf(lengths(40_000n, 1n, 1n)), 'out of gas')
 })
 
-test('the nonce of a call is of no matter, the largest neither', () => {
+test('call ignores the nonce, even at its maximum', () => {
   assert.equal(callAt(createWorld({}), { to: address(1), nonce: 2n ** 64n - 1n }).kind, 'returned')
 })
 
-test('a creation that fails is told in geth’s words', () => {
+test('call reports failed creations with geth’s messages', () => {
   const world = createWorld({ 1: { balance: ETHER } })
   const create = (init: Uint8Array, gas = 50_000_000n) =>
     callAt(world, { from: address(1), input: init, gas })
@@ -116,7 +116,7 @@ test('a creation that fails is told in geth’s words', () => {
   assert.equal(deployed.kind === 'returned' && toHex(deployed.output), '0x00')
 })
 
-test('what cannot run is refused in geth’s words, with the gas it was tried with', () => {
+test('call rejects invalid messages with geth’s errors and the supplied gas', () => {
   const world = createWorld({ 1: { balance: 1_000n } })
   const from = address(1)
   const who = '0x1000000000000000000000000000000000000001'
@@ -165,7 +165,7 @@ test('what cannot run is refused in geth’s words, with the gas it was tried wi
   })
 })
 
-test('code sees a base fee of zero where no price is paid, and the block’s where one is', () => {
+test('BASEFEE returns zero without a gas price and the block’s base fee with one', () => {
   const base = 1_000_000_000n
   assert.equal(wordOf(runCode(returning('BASEFEE'))), 0n)
   assert.equal(wordOf(runCode(returning('BASEFEE'), { gasPrice: base, gas: 100_000n })), base)
@@ -175,7 +175,7 @@ test('code sees a base fee of zero where no price is paid, and the block’s whe
   assert.equal(wordOf(runCode(returning('BLOBBASEFEE'))), 1n)
 })
 
-test('gas is the cap where nobody says, and never above it; a contract may be the sender and any nonce will do', () => {
+test('call defaults and clamps gas to the cap, and accepts contract senders and any nonce', () => {
   const world = createWorld({ 1: { balance: ETHER }, 2: { code: returning('GAS') } })
   const left = wordOf(callAt(world, { to: address(2) }))
   assert.ok(left > 49_900_000n && left < 50_000_000n)
@@ -183,18 +183,18 @@ test('gas is the cap where nobody says, and never above it; a contract may be th
   assert.equal(wordOf(callAt(world, { from: address(2), to: address(2), nonce: 99n })), left)
 })
 
-test('value moves within the call, and a call leaves nothing behind', () => {
+test('call transfers value during execution but persists nothing', () => {
   const world = createWorld({ 1: { balance: 500n }, 2: { code: returning('SELFBALANCE') } })
   for (let i = 0; i < 2; i++)
     assert.equal(wordOf(callAt(world, { from: address(1), to: address(2), value: 300n })), 300n)
 })
 
-test('a revert gives its output', () => {
+test('call returns the revert data', () => {
   const outcome = runCode(code('0x12 0 MSTORE 32 0 REVERT'))
   assert.equal(outcome.kind === 'reverted' && bigintFrom(outcome.output), 0x12n)
 })
 
-test('logs of a call that returns are given', () => {
+test('call returns the logs of a successful execution', () => {
   const outcome = runCode(code('5 0 MSTORE 9 32 0 LOG1 STOP'))
   assert.equal(outcome.kind, 'returned')
   if (outcome.kind !== 'returned') return
@@ -202,7 +202,7 @@ test('logs of a call that returns are given', () => {
   assert.equal(bigintFrom(outcome.logs[0]?.topics[0] ?? new Uint8Array()), 9n)
 })
 
-test('a call to an account that delegates runs the delegate’s code (EIP-7702)', () => {
+test('call runs the delegate’s code for a delegated account (EIP-7702)', () => {
   const delegating = concatBytes(fromHex('0xef0100'), address(3))
   const world = createWorld({ 2: { code: delegating }, 3: { code: returning('ADDRESS') } })
   assert.equal(wordOf(callAt(world, { to: address(2) })), bigintFrom(address(2)))

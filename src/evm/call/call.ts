@@ -1,7 +1,7 @@
 /**
- * Runs calls at a block like geth's eth_call. There is no signature, and gas is capped. Without a gas price,
- * both the price and the base fee that the code sees are zero. The balance is checked, but the nonce is not.
- * A caller belongs to one thread.
+ * Executes calls on the state of a block, as geth's `eth_call` does. There is no signature, and gas is
+ * capped. Without a gas price, both the price and the base fee that the code sees are zero. The balance is
+ * checked, but the nonce is not.
  */
 import type { Header } from '#chain/header/header.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
@@ -26,13 +26,13 @@ export interface CallContext {
   readonly view: StateView
   readonly header: Header
   readonly rules: Rules
-  /** In place of what the header says (block overrides). */
+  /** Replaces the environment derived from the header, for block overrides. */
   readonly environment?: EvmEnvironment
-  /** Whether estimates keep within EIP-7825's gas of one transaction; by default, as the rules say. */
+  /** Whether estimates respect the transaction gas cap of EIP-7825. Defaults to what the rules require. */
   readonly isTransactionCapped?: boolean
   /** The gas cap of a call. A higher limit is silently lowered, as in geth. */
   readonly gasMax: bigint
-  /** Asked while code runs. */
+  /** Called periodically while code runs. It may throw to abort the call. */
   readonly pace: Pace
   readonly watcher?: RunWatcher
 }
@@ -46,18 +46,23 @@ interface Gas {
 export type CallOutcome =
   | (Gas & { readonly kind: 'returned'; readonly output: Uint8Array; readonly logs: readonly Log[] })
   | (Gas & { readonly kind: 'reverted'; readonly output: Uint8Array })
-  /** The code failed, in geth's words. */
+  /** Execution halted with an error. `reason` is geth's message. */
   | (Gas & { readonly kind: 'halted'; readonly reason: string })
-  /** It cannot run at all, in geth's words (before `err: ` and ` (supplied gas N)`). */
+  /** The call could not start. `reason` is geth's message, without `err: ` and ` (supplied gas N)`. */
   | Refusal
-  /** This store does not have all the state that it reads. */
+  /** The call reads state that is not available locally. */
   | Missing
 
 export interface CallRunner {
-  /** @throws Fault core/trap; what the view or the pace throws */
+  /**
+   * Executes a call and discards its state changes.
+   *
+   * @throws Fault wasm/trap, and anything that `view` or `pace` throws
+   */
   call(input: CallInput, context: CallContext): CallOutcome
 }
 
+/** Creates a call runner on this thread's shared call EVM. It must not be used from another thread. */
 export function createCallRunner(): CallRunner {
   const evm = callEvm()
   const environments = createEnvironments()
@@ -85,6 +90,7 @@ function run(evm: Evm, message: Message, environment: EvmEnvironment, context: C
   return outcomeInGethsWords(outcome, message, environment)
 }
 
+/** Converts an EVM outcome to a call outcome with geth's error messages. */
 export function outcomeInGethsWords(
   outcome: EvmOutcome,
   message: Message,
@@ -107,7 +113,7 @@ export function outcomeInGethsWords(
       return { kind: 'halted', reason: unpaid ? 'out of gas' : reason, gasUsed, gasSpent }
     }
     case 'invalid':
-      // preCheck says all that geth says; this is revm being stricter.
+      // preCheck covers all of geth's checks, so revm is stricter than geth here.
       return { ...refused(outcome.reason), suppliedGas: message.gas }
     case 'missing':
       return outcome
@@ -115,8 +121,8 @@ export function outcomeInGethsWords(
 }
 
 /**
- * Caches the environments of the last block used. Most calls use the same block and no gas price, and the
- * core reuses an unchanged environment.
+ * Caches the environments of the most recently used block. Most calls use the same block and no gas price,
+ * and the EVM instance skips reloading an unchanged environment.
  */
 function createEnvironments() {
   let last: { header: Header; rules: Rules; priced: EvmEnvironment } | undefined
@@ -130,7 +136,10 @@ function createEnvironments() {
       }
       return last.priced
     },
-    /** geth lowers the base fee to 0 for a message without a price, so that BASEFEE reads 0; and the blob base fee likewise. */
+    /**
+     * As in geth, lowers the base fee to 0 for a message without a gas price, so that BASEFEE returns 0. The
+     * same applies to the blob base fee.
+     */
     seenBy({ gasPrice, blobFeeCap }: Message, block: EvmEnvironment): EvmEnvironment {
       const noFee = gasPrice === 0n
       const noBlobFee = blobFeeCap === 0n && block.blob !== undefined

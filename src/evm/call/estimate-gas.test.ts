@@ -21,7 +21,7 @@ function estimateAt(world: World, input: CallInput, gasMax = 50_000_000n): Estim
 function gasOf(estimate: Estimate): bigint {
   return estimate.kind === 'estimated' ? estimate.gas : assert.fail(estimate.kind)
 }
-/** The least gas with which it returns, by trying. */
+/** Finds the lowest gas limit with which the call succeeds, by trial. */
 function leastGas(world: World, input: CallInput): bigint {
   let low = 0n
   let high = 16_777_216n
@@ -45,7 +45,7 @@ const world = createWorld({
   6: { code: code('INVALID') },
 })
 
-test('a transfer to an account that is not here has no estimate, however little gas a block has', () => {
+test('estimateGas reports a missing recipient account, however low the block gas limit is', () => {
   const cold = address(9)
   const view: StateView = {
     account: (who, out) => (equalBytes(who, cold) ? Lookup.missing : world.view.account(who, out)),
@@ -59,12 +59,12 @@ test('a transfer to an account that is not here has no estimate, however little 
   assert.equal(estimate.kind === 'failed' && estimate.outcome.kind, 'missing')
 })
 
-test('a plain transfer is 21,000', () => {
+test('estimateGas returns 21,000 for a plain transfer', () => {
   assert.equal(gasOf(estimateAt(world, { to: address(9), value: 1n })), 21_000n)
   assert.equal(gasOf(estimateAt(world, { to: address(9) })), 21_000n)
 })
 
-test('an estimate is enough, and little more than the least that is', () => {
+test('estimateGas returns a sufficient limit close to the minimum', () => {
   const inputs: CallInput[] = [
     { to: address(2) },
     { to: address(3) },
@@ -80,7 +80,7 @@ test('an estimate is enough, and little more than the least that is', () => {
   }
 })
 
-test('a call that no gas lets return is told apart: too much gas, a revert, a halt, a refusal', () => {
+test('estimateGas distinguishes an exceeded allowance, a revert, a halt and a rejection', () => {
   assert.deepEqual(estimateAt(world, { to: address(4) }), { kind: 'exceeds', allowance: 16_777_216n })
   assert.deepEqual(estimateAt(world, { to: address(4), gas: 100_000n }), {
     kind: 'exceeds',
@@ -95,7 +95,7 @@ test('a call that no gas lets return is told apart: too much gas, a revert, a ha
   assert.equal(poor.kind === 'failed' && poor.outcome.kind, 'refused')
 })
 
-test('where a price is named, the balance bounds the gas, and one that pays nothing is refused', () => {
+test('estimateGas bounds gas by the balance if a price is set, and rejects a sender who cannot pay', () => {
   const base = world.header.baseFeePerGas ?? assert.fail('a base fee')
   const poor = createWorld({ 1: { balance: 30_000n * base }, 4: { code: code('JUMPDEST 0 JUMP') } })
   assert.deepEqual(estimateAt(poor, { to: address(4), gasPrice: base }), {
@@ -108,7 +108,7 @@ test('where a price is named, the balance bounds the gas, and one that pays noth
   })
 })
 
-test('the value that a call sends cannot pay for its gas', () => {
+test('estimateGas excludes the transferred value from the funds for gas', () => {
   const gasPrice = world.header.baseFeePerGas ?? assert.fail('a base fee')
   const nearlyAll = { to: address(2), gasPrice, value: ETHER - 100_000n * gasPrice }
   assert.ok(gasOf(estimateAt(world, nearlyAll)) <= 100_000n)

@@ -1,7 +1,4 @@
-/**
- * eth_estimateGas as in geth (eth/gasestimator). The call runs with the maximum gas, then with the gas that
- * this run needed. A binary search follows.
- */
+/** Implements `eth_estimateGas`, following geth's eth/gasestimator. */
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
@@ -14,9 +11,9 @@ import { contradiction } from '#evm/message.ts'
 import { balanceOf, type Missing } from '#evm/pre-check.ts'
 
 const CALL_STIPEND = 2_300n
-/** EIP-7825: gas of one transaction from Osaka on. */
+/** The transaction gas cap from Osaka on (EIP-7825). */
 export const TRANSACTION_GAS_MAX = 16_777_216n
-/** The search ends when the range is a smaller part of its upper end than this. */
+/** The search stops when the gap between the bounds is less than this fraction of the upper bound. */
 const ERROR_RATIO = 0.015
 
 type Returned = Extract<CallOutcome, { kind: 'returned' }>
@@ -30,11 +27,20 @@ export type Estimate =
   | { readonly kind: 'estimated'; readonly gas: bigint }
   /** `gas required exceeds allowance (N)`. */
   | { readonly kind: 'exceeds'; readonly allowance: bigint }
-  /** The sender cannot pay for the value or the blobs, in geth's words. */
+  /** The sender cannot pay for the value or the blobs. `reason` is geth's message. */
   | { readonly kind: 'noFunds'; readonly reason: string }
-  /** The call failed with the limit `gas`. A refusal is geth's `failed with <gas> gas: <reason>`. */
+  /** The call failed with the limit `gas`. geth reports a rejection as `failed with <gas> gas: <reason>`. */
   | Failed
 
+/**
+ * Estimates the gas limit that a call needs.
+ *
+ * Runs the call at the highest allowed limit, then at a limit derived from the gas that run spent, then
+ * binary-searches until the bounds are within 1.5 %.
+ *
+ * @returns `estimated` with the limit in gas; `exceeds` if the allowance is too low; `noFunds` if the sender
+ *   cannot pay; `failed` with the revert, halt, rejection or missing state
+ */
 export function estimateGas(caller: CallRunner, input: CallInput, context: CallContext): Estimate {
   const environment = asMined(context.environment ?? environmentOf(context.header, context.rules, 'call'))
   const contradictory = contradiction(input, environment)
@@ -73,7 +79,7 @@ function search(attempt: (gas: bigint) => CallOutcome, first: Returned, bound: b
     else low = gas
     return undefined
   }
-  // The peak: before refunds, and not below the floor of EIP-7623, which gasUsed has in it.
+  // Peak usage is the gas before refunds, but at least the EIP-7623 floor, which gasUsed includes.
   const peak = first.gasSpent > first.gasUsed ? first.gasSpent : first.gasUsed
   const optimistic = ((peak + CALL_STIPEND) * 64n) / 63n
   if (optimistic < high) {
@@ -82,14 +88,14 @@ function search(attempt: (gas: bigint) => CallOutcome, first: Returned, bound: b
   }
   while (low + 1n < high && Number(high - low) / Number(high) >= ERROR_RATIO) {
     const middle = low + (high - low) / 2n
-    // Most transactions need little more than what they use: near the lower end first.
+    // Most transactions need little more than they use, so bias the search towards the lower bound.
     const failed = tryAt(middle > low * 2n ? low * 2n : middle)
     if (failed !== undefined) return failed
   }
   return { kind: 'estimated', gas: high }
 }
 
-/** From Amsterdam on, a transaction has less gas for execution than eth_call gives (EIP-8037). */
+/** From Amsterdam on, a transaction has less gas for execution than `eth_call` allows (EIP-8037). */
 function asMined(environment: EvmEnvironment): EvmEnvironment {
   return environment.spec < SPEC.amsterdam
     ? environment
@@ -112,7 +118,7 @@ function upperBound(
     const { value = 0n, blobVersionedHashes: blobs = [], maxFeePerBlobGas = 0n } = input
     // As in geth, the balance must exceed the value, even if the value is zero.
     if (value >= balance) return { kind: 'noFunds', reason: 'insufficient funds for transfer' }
-    // geth's sum has 256 bits; the call itself is then refused.
+    // geth computes this in 256 bits. On overflow, the call itself is rejected later.
     const blobCost = BigInt.asUintN(256, BigInt(blobs.length) * GAS_PER_BLOB * maxFeePerBlobGas)
     if (blobs.length > 0 && blobCost >= balance - value)
       return { kind: 'noFunds', reason: 'insufficient funds for gas * price + value' }
@@ -121,7 +127,10 @@ function upperBound(
   return smaller(high, gasMax)
 }
 
-/** EIP-7825; from Amsterdam on the cap is of execution alone (EIP-8037). */
+/**
+ * Returns whether the rules cap a transaction's gas limit (EIP-7825). From Amsterdam on, the cap applies only
+ * to execution gas (EIP-8037), so it does not count here.
+ */
 export function isCapped(rules: Rules): boolean {
   if (rules.set.core?.transactionGasMax !== undefined) return true
   return isActive(rules, 'osaka') && !isActive(rules, 'amsterdam')

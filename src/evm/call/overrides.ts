@@ -1,6 +1,6 @@
 /**
- * State and block overrides of calls (geth's internal/ethapi/override), as changes of a state and an environment made
- * from another.
+ * Applies the state and block overrides of `eth_call` and related methods, following geth's
+ * internal/ethapi/override.
  */
 import { checksumText } from '#chain/codec/checksum.ts'
 import { makeDelta } from '#chain/delta/delta-builder.ts'
@@ -15,6 +15,10 @@ import type { Missing } from '#evm/pre-check.ts'
 import { type EvmVersion, precompilesOf } from '#evm/precompiles.ts'
 import type { BlockOverrides, StateOverrides } from '#chain/call-input.ts'
 
+/**
+ * Returns a copy of the environment with block overrides applied. `difficulty` is ignored after the Merge,
+ * and `blobBaseFee` if the block has no blob pricing.
+ */
 export function overrideEnvironment(environment: EvmEnvironment, overrides: BlockOverrides): EvmEnvironment {
   const { blobBaseFee, difficulty, ...fields } = overrides
   const { blob, spec, legacyFees } = environment
@@ -29,13 +33,14 @@ export function overrideEnvironment(environment: EvmEnvironment, overrides: Bloc
 
 export interface Overridden {
   readonly delta: Delta
-  /** For the environment of the runs on the changed state. */
+  /** Precompile changes, for the environment of calls on the overridden state. */
   readonly precompiles: readonly PrecompileChange[]
 }
 
 /**
- * The overrides as changes of the state and of the fork's precompiles, or why that cannot be.
- * @param version absent: precompiles stay as they are, whatever is overridden of their accounts
+ * Converts state overrides to a delta and a list of precompile changes, or rejects them.
+ *
+ * @param version if undefined, precompiles are unaffected by overrides of their accounts
  */
 export function readOverrides(
   view: StateView,
@@ -66,7 +71,13 @@ export interface OverriddenState extends Pick<Overridden, 'precompiles'> {
   readonly view: StateView
 }
 
-/** The same as a view, for a single call. */
+/**
+ * Applies state overrides on top of a view, for a single call.
+ *
+ * @param version if undefined, precompiles are unaffected by overrides of their accounts
+ * @returns the overridden view and precompile changes, a rejection if the overrides are invalid, or the
+ *   missing keys
+ */
 export function overrideState(
   view: StateView,
   overrides: StateOverrides,
@@ -79,7 +90,10 @@ export function overrideState(
   return { view: staged, precompiles: overridden.precompiles }
 }
 
-/** As in geth, an account exists once anything of it is overridden, even if it is empty. A stateDiff without slots overrides nothing. */
+/**
+ * As in geth, overriding any field creates the account, even if it is empty. An empty `stateDiff` overrides
+ * nothing.
+ */
 function deltaOf(view: StateView, overrides: StateOverrides): Delta | Missing {
   const accounts: AccountChange[] = []
   const slots: SlotChange[] = []

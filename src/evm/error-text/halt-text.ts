@@ -1,4 +1,4 @@
-/** geth's words for the ways in which a run halts (core/vm/errors.go), from revm's names of them. */
+/** Translates revm's halt reasons into geth's error messages (core/vm/errors.go). */
 import { type Halted, SPEC } from '#wasm/evm-values.ts'
 import { precompileText } from './precompile-text.ts'
 import { sizeText } from './size-text.ts'
@@ -36,7 +36,12 @@ const TEXTS: Record<string, string> = {
  */
 const PROTECTED_BY_GAS: readonly number[] = [0x55, 0xf0, 0xf1, 0xf5, 0xff]
 
-/** @param creates whether the frame created a contract */
+/**
+ * Returns geth's error message for a halted frame.
+ *
+ * @param creates whether the frame is a contract creation
+ * @param spec the fork, as a revm `SpecId`
+ */
 export function haltText(
   halted: Pick<Halted, 'reason' | 'opcode' | 'immediate' | 'stackItems' | 'operands' | 'gasUsed'>,
   creates: boolean,
@@ -49,7 +54,8 @@ export function haltText(
   // From Prague on, geth wraps the reason where a call can pay its constant cost, but not the rest.
   const isPartlyPaid = CALLS.includes(opcode) && operands.length > 0
   if (reason.startsWith('OutOfGas') && isPartlyPaid && spec >= SPEC.prague) return 'out of gas: out of gas'
-  // Before Amsterdam their reason is another. This one means that the operand is forbidden.
+  // Before Amsterdam these opcodes halt with a different reason. This one means that the immediate operand is
+  // invalid.
   if (reason === 'OpcodeNotFound' && hasImmediate(opcode)) return stackText(halted)
   switch (reason) {
     case 'StackUnderflow':
@@ -59,7 +65,7 @@ export function haltText(
     case 'NotActivated':
       return `invalid opcode: ${LATER_OPCODES[opcode] ?? `opcode 0x${opcode.toString(16)} not defined`}`
     case 'OutOfGas(Basic)':
-      // The init code ran to its end, and what it returned could not be paid for.
+      // The init code finished, but the remaining gas did not cover storing the returned code.
       return creates && opcode === RETURN ? 'contract creation code storage out of gas' : 'out of gas'
     default:
       return reason.startsWith('OutOfGas') ? 'out of gas' : ofPrecompile(reason)
@@ -70,7 +76,7 @@ export function haltText(
 function stackText(halted: Pick<Halted, 'reason' | 'opcode' | 'immediate' | 'stackItems'>): string {
   const { reason, opcode, immediate, stackItems } = halted
   const underflow = (needed: number): string => `stack underflow (${stackItems} <=> ${needed})`
-  // Whatever overflows pushes one item more than it takes.
+  // Every instruction that can overflow the stack pushes one item more than it pops.
   if (stackItems >= STACK_ITEMS_MAX && opcode !== SWAPN && opcode !== EXCHANGE)
     return `stack limit reached ${stackItems} (${STACK_ITEMS_MAX - 1})`
   if (!hasImmediate(opcode) || stackItems < operandsOf(opcode)) return underflow(operandsOf(opcode))
@@ -89,7 +95,7 @@ function depthOf(opcode: number, immediate: number): number {
   return row < column ? column + 2 : 30 - row
 }
 
-/** A precompile's own words, where the outermost call is to one. */
+/** Returns the precompile's own error message, if the outermost call is to a precompile. */
 function ofPrecompile(reason: string): string {
   const words = /^PrecompileErrorWithContext\("(.*)"\)$/.exec(reason)?.[1]
   return words === undefined ? reason : precompileText(words)
@@ -111,7 +117,7 @@ const OPERANDS: Record<number, number> = {
   0xe6: 1, 0xe7: 2, 0xe8: 2, 0xf0: 3, 0xf1: 7, 0xf2: 7, 0xf3: 2, 0xf4: 6, 0xf5: 4, 0xfa: 6, 0xfd: 2, 0xff: 1,
 } // biome-ignore format: one table
 
-/** Names that geth knows for what the fork at hand does not have (core/vm/opcodes.go). */
+/** geth's names for opcodes that may be inactive in the current fork (core/vm/opcodes.go). */
 const LATER_OPCODES: Record<number, string> = {
   0x1b: 'SHL', 0x1c: 'SHR', 0x1d: 'SAR', 0x1e: 'CLZ', 0x3d: 'RETURNDATASIZE', 0x3e: 'RETURNDATACOPY', 0x3f: 'EXTCODEHASH',
   0x46: 'CHAINID', 0x47: 'SELFBALANCE', 0x48: 'BASEFEE', 0x49: 'BLOBHASH', 0x4a: 'BLOBBASEFEE', 0x4b: 'SLOTNUM',

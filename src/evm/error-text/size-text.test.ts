@@ -7,7 +7,7 @@ import { readSizeTable } from '#evm/testing/size-table.ts'
 import { address, createWorld } from '#evm/testing/world.ts'
 import { unpaced } from '#lib/pace.ts'
 
-test('an operand that is too large is told in geth’s words', () => {
+test('oversized operands produce geth’s error messages', () => {
   const caller = createCallRunner()
   const said = readSizeTable().map(({ program }) => {
     const world = createWorld({ 2: { code: code(program) } })

@@ -1,7 +1,7 @@
 /**
- * geth's words for an instruction with an operand that is too large (core/vm/interpreter.go, memory_table.go,
- * gas_table.go). It computes the end of the memory that the instruction needs, then the gas for it. An error
- * of the first is told as it is, an error of the second as a reason of `out of gas`.
+ * Reproduces geth's error messages for instructions with oversized operands (core/vm/interpreter.go,
+ * memory_table.go, gas_table.go). geth first computes the memory size that the instruction needs, then the
+ * gas for it. An error in the first step is reported as is, and one in the second is wrapped in `out of gas`.
  */
 import { type Halted, SPEC } from '#wasm/evm-values.ts'
 import { codeBytesMax, initCodeBytesMax } from '#evm/code-size.ts'
@@ -15,7 +15,7 @@ const CREATE = 0xf0
 const CREATE2 = 0xf5
 const CREATIONS: ReadonlySet<number> = new Set([CREATE, CREATE2])
 
-/** @returns undefined unless an operand that is too large caused the failure */
+/** Returns geth's error message if an oversized operand caused the halt, and undefined otherwise. */
 export function sizeText(
   halted: Pick<Halted, 'reason' | 'opcode' | 'operands' | 'gasUsed'>,
   spec: number,
@@ -31,7 +31,7 @@ export function sizeText(
     return `out of gas: max initcode size exceeded: code size ${initCodeBytes} limit ${initCodeBytesMax(spec)}`
   if (reason === 'CreateContractSizeLimit')
     return `max code size exceeded: code size ${operands[1]} limit ${codeBytesMax(spec)}`
-  // revm looks at the data first, geth at the price of the memory.
+  // revm checks the data bounds first, but geth charges for memory first.
   return reason === 'OutOfOffset' && memoryGas(end) > gasUsed ? 'out of gas' : undefined
 }
 
@@ -40,7 +40,7 @@ function memoryGas(bytes: bigint): bigint {
   return 3n * words + (words * words) / 512n
 }
 
-/** In whole words, as memory grows. */
+/** Returns the memory size that an instruction needs in bytes, rounded up to whole words. */
 function memoryEnd(opcode: number, operands: readonly bigint[]): bigint {
   const at = (index: number): bigint => operands[index] ?? 0n
   const end = (offset: bigint, length: bigint): bigint =>

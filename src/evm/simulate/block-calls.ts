@@ -1,4 +1,7 @@
-/** The calls of one simulated block, in the EVM session that is open: their results, and what is left of the gas. */
+/**
+ * Runs the calls of one simulated block in the open EVM session, collecting their results and tracking the
+ * remaining gas.
+ */
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import type { Evm } from '#wasm/evm.ts'
@@ -16,24 +19,24 @@ export type Ended = Extract<CallOutcome, { kind: 'returned' | 'reverted' | 'halt
 
 export interface SimulatedCall {
   readonly outcome: Ended
-  /** With the transfers of ether among them, if they are wanted. */
+  /** Includes ether transfers if `traceTransfers` is set. */
   readonly logs: readonly PlacedLog[]
-  /** The call would have got more gas than the whole request had left. */
+  /** The call's gas was lowered to what remained of the request's budget. */
   readonly isGasCapped: boolean
 }
 
-/** What all calls of a request have left together. */
+/** The remaining budget that all calls of a request share. */
 export interface Budget {
   gas: bigint
-  /** For return data and logs. */
+  /** Bytes of return data and logs. */
   bytes: number
 }
 
-/** How a simulation treats its calls. */
+/** The options of `eth_simulateV1`. */
 export interface Manner {
-  /** Nonces and fees count, as in a real block. */
+  /** Check nonces and fees, as in a real block. */
   readonly validation: boolean
-  /** Logs also tell each transfer of ether. */
+  /** Emit a log for each ether transfer. */
   readonly traceTransfers: boolean
 }
 
@@ -48,7 +51,10 @@ export class BlockCalls {
   readonly #environment: EvmEnvironment
   readonly #manner: Manner
   readonly #budget: Budget
-  /** Of all calls so far: what receipts add up to, and the two shares that count from Amsterdam on (EIP-8037). */
+  /**
+   * Totals so far: the cumulative gas of the receipts, and the two block totals used from Amsterdam on
+   * (EIP-8037).
+   */
   readonly #gas = { used: 0n, regular: 0n, state: 0n }
   #nextLog = 0
 
@@ -62,14 +68,14 @@ export class BlockCalls {
     this.#budget = budget
   }
 
-  /** Gas that the header names. */
+  /** The header's `gasUsed`. */
   get gasUsed(): bigint {
     const { used, regular, state } = this.#gas
     if (this.#environment.spec < SPEC.amsterdam) return used
     return regular > state ? regular : state
   }
 
-  /** Undefined where the call ran, however it ended. */
+  /** Runs the next call. Returns undefined if it executed, even if it reverted or halted. */
   run(input: CallInput): SimulationFailure | Missing | undefined {
     const nonce = input.nonce ?? nonceOf(input.from ?? NOBODY, this.#evm)
     if (typeof nonce !== 'bigint') return nonce
@@ -87,14 +93,14 @@ export class BlockCalls {
     return refusal ?? this.#transact(input, message, gas < wanted)
   }
 
-  /** Without validation, blobs for which no fee is named are paid at the block's price. */
+  /** Without validation, a blob fee cap that is omitted or zero defaults to the block's blob base fee. */
   #withBlobFee(input: CallInput): CallInput {
     const { blobVersionedHashes: blobs, maxFeePerBlobGas = 0n } = input
     if (blobs === undefined || maxFeePerBlobGas !== 0n || this.#manner.validation) return input
     return { ...input, maxFeePerBlobGas: this.#environment.blob?.gasPrice ?? 0n }
   }
 
-  /** Receipts before Byzantium have the state root after their transaction, in place of a status. */
+  /** Replaces the last receipt's status with the intermediate state root, as required before Byzantium. */
   commitTo(stateRoot: Uint8Array): void {
     const last = this.receipts.pop()
     if (last !== undefined) this.receipts.push({ ...last, outcome: { stateRoot } })
@@ -121,7 +127,7 @@ export class BlockCalls {
     return undefined
   }
 
-  /** The core alone numbers the logs of instructions. Only a watcher sees transfers. */
+  /** Returns a watcher only if transfers must be logged. The EVM can number ordinary logs without one. */
   #watcher(): LogWatcher | undefined {
     // From Amsterdam on, transfers are logs of their own (EIP-7708).
     if (this.#environment.spec >= SPEC.amsterdam) return watchLogs(this.#nextLog, 'untraced')
@@ -153,7 +159,7 @@ export class BlockCalls {
     this.#gas.state += ran.blockGas.state
   }
 
-  /** Adds the transaction that the call would be. */
+  /** Appends the call to the block as an unsigned transaction with its receipt. */
   #include(input: CallInput, { from, nonce, gas }: Message, outcome: Ended): void {
     const { chainId, legacyFees } = this.#environment
     const transaction = unsignedTransaction(input, { nonce, gas, chainId, legacyFees })
@@ -167,7 +173,10 @@ export class BlockCalls {
     })
   }
 
-  /** From Amsterdam on, validated execution takes at most EIP-7825's gas of a transaction, and its state takes the rest. */
+  /**
+   * Returns the gas available to the next call. From Amsterdam on, a validated call spends at most the
+   * EIP-7825 cap on execution, and the rest on state.
+   */
   #gasLeft(): bigint {
     const { gasLimit, spec } = this.#environment
     if (spec < SPEC.amsterdam) return gasLimit - this.#gas.used
@@ -178,7 +187,7 @@ export class BlockCalls {
   }
 }
 
-/** What a log takes beside its data, half of its length as JSON. */
+/** The overhead of a log apart from its data: half of its length as JSON. */
 const LOG_BYTES = 300
 
 function bytesOf({ outcome, logs }: SimulatedCall): number {

@@ -1,13 +1,13 @@
 /**
- * The blocks of a simulation with their numbers and times, as geth completes them: one more than the parent, 12
- * seconds later, and an empty block for each number that is left out.
+ * Assigns numbers and timestamps to simulated blocks, as geth does. By default a block follows its parent by
+ * one number and 12 seconds, and gaps in the numbers are filled with empty blocks.
  */
 import type { Header } from '#chain/header/header.ts'
 import type { CallInput } from '#chain/call-input.ts'
 import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
 import { failure, type SimulationFailure } from './failure.ts'
 
-/** What a user wants of one block. */
+/** One block of an `eth_simulateV1` request. */
 export interface BlockOfCalls {
   readonly block: HeaderOverrides
   readonly state: StateOverrides
@@ -22,7 +22,11 @@ export interface NumberedBlock extends BlockOfCalls {
 
 const SLOT_SECONDS = 12
 
-/** @param blocksMax also counts the blocks of gaps */
+/**
+ * Numbers the requested blocks and fills the gaps, or fails if numbers or timestamps do not ascend.
+ *
+ * @param blocksMax includes the blocks that fill gaps
+ */
 export function completeChain(
   blocks: readonly BlockOfCalls[],
   base: Pick<Header, 'number' | 'timestamp'>,

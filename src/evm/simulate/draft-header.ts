@@ -1,4 +1,7 @@
-/** The header of a simulated block before its calls run (geth's makeHeaders), its rules and its environment. */
+/**
+ * Prepares the header, rules and EVM environment of a simulated block before its calls run, following geth's
+ * makeHeaders.
+ */
 import { nextBaseFee, nextExcessBlobGas } from '#chain/block/fees.ts'
 import { ommersHash, withdrawalsRoot } from '#chain/block/roots.ts'
 import { type ChainConfig, isActive, type Rules } from '#chain/fork/rules.ts'
@@ -15,7 +18,7 @@ import type { Manner } from './block-calls.ts'
 import type { NumberedBlock } from './complete-chain.ts'
 
 const ZEROS = new Uint8Array(32)
-/** Set when the block has run. */
+/** Placeholder for fields that are set after the block has run. */
 const UNKNOWN = ZEROS
 
 export interface Draft {
@@ -44,7 +47,11 @@ export function draftOf(
   return { header, rules, environment }
 }
 
-/** @param validates the base fee follows from the parent's, as in a real block; else it is 0 */
+/**
+ * Builds the preliminary header and selects its rules.
+ *
+ * @param validates if true, the base fee is derived from the parent as in a real block; otherwise it is 0
+ */
 function draftHeader(
   { block, number, timestamp }: NumberedBlock,
   parent: Header,

@@ -1,4 +1,7 @@
-/** Why a whole simulation is refused, in geth's words and by the causes that it tells apart. */
+/**
+ * Errors that fail an entire `eth_simulateV1` request, with geth's messages and the causes that it
+ * distinguishes.
+ */
 import type { Refusal, RefusalCause } from '#evm/message.ts'
 
 export type FailureCause =
@@ -8,7 +11,7 @@ export type FailureCause =
   | 'blockGas'
   | 'clientLimit'
   | 'resultSize'
-  /** A call, an override or a system contract that no block could have. */
+  /** A call, override or system contract that would be invalid in any block. */
   | 'impossible'
 
 export interface SimulationFailure {
@@ -21,7 +24,10 @@ export function failure(cause: FailureCause, reason: string): SimulationFailure 
   return { kind: 'failed', cause, reason }
 }
 
-/** geth adds the gas to a refusal by the EVM. One before that has none. */
+/**
+ * Converts a call's rejection to a simulation failure. geth appends the supplied gas only if the call reached
+ * the EVM.
+ */
 export function failureOf({ cause, reason }: Refusal, suppliedGas?: bigint): SimulationFailure {
   if (suppliedGas === undefined) return failure('impossible', reason)
   return failure(cause, `err: ${reason} (supplied gas ${suppliedGas})`)

@@ -51,7 +51,7 @@ function returned(block: SimulatedBlock | undefined): bigint[] {
   )
 }
 
-test('a call sees what the calls of its block and of earlier blocks have changed', () => {
+test('a simulated call sees the changes of earlier calls and blocks', () => {
   const world = createWorld({ 2: { code: COUNTER } })
   const call = { from: SENDER, to: address(2) }
   const blocks = simulated(world, [{ calls: [call, call] }, {}, { calls: [call] }])
@@ -62,7 +62,7 @@ test('a call sees what the calls of its block and of earlier blocks have changed
   )
 })
 
-test('the state root is that of the whole state, also where an override replaces a storage', () => {
+test('simulate computes the full state root, even if an override replaces storage', () => {
   const world = createWorld({ 2: { code: COUNTER, storage: { 5: 6n, 7: 8n } }, 3: { balance: 1n } })
   const slot = (n: bigint): Hex => toHex(bigintTo(n, 32))
   const state = new Map([
@@ -79,7 +79,7 @@ test('the state root is that of the whole state, also where an override replaces
   assert.equal(toHex(block?.block.header.stateRoot ?? new Uint8Array()), toHex(stateRoot(accounts, slots)))
 })
 
-test('BLOCKHASH finds the simulated blocks and those below them', () => {
+test('BLOCKHASH resolves simulated blocks and their ancestors', () => {
   const world = createWorld({
     1: { code: returning('1 NUMBER SUB BLOCKHASH') },
     2: { code: returning('2 NUMBER SUB BLOCKHASH') },
@@ -89,7 +89,7 @@ test('BLOCKHASH finds the simulated blocks and those below them', () => {
   assert.deepEqual(returned(second), parents)
 })
 
-test('numbers and times ascend, and empty blocks fill the gaps', () => {
+test('simulate assigns ascending numbers and timestamps, and fills gaps with empty blocks', () => {
   const world = createWorld({})
   const blocks = simulated(world, [{ block: { number: 3 } }, { block: { timestamp: 1_000 } }])
   const { timestamp } = world.header
@@ -116,7 +116,7 @@ test('numbers and times ascend, and empty blocks fill the gaps', () => {
   ])
 })
 
-test('all calls of a simulation share one gas limit and one limit of results', () => {
+test('all calls of a simulation share one gas limit and one result size limit', () => {
   const world = createWorld({ 2: { code: code('INVALID') }, 3: { code: code('1000 0 RETURN') } })
   const burn = { calls: [{ from: SENDER, to: address(2) }] }
   assert.deepEqual(refusal(world, [burn, burn], { gasMax: 100_000n }), [
@@ -128,7 +128,7 @@ test('all calls of a simulation share one gas limit and one limit of results', (
   assert.deepEqual(refusal(world, [large, large], { bytesMax: 1_999 }), ['resultSize', 'response too large'])
 })
 
-test('fees that the core does not count in are refused, not cut', () => {
+test('simulate rejects fees too large for revm instead of truncating them', () => {
   const blobs = Array.from({ length: 6 }, () => bigintTo((1n << 248n) + 1n, 32))
   const call = { from: SENDER, to: address(2), blobVersionedHashes: blobs, gas: 21_000n }
   const many = Array.from({ length: 1_000 }, () => call)
@@ -139,7 +139,7 @@ test('fees that the core does not count in are refused, not cut', () => {
   ])
 })
 
-test('a stateDiff without slots does not create its account', () => {
+test('an empty stateDiff does not create the account', () => {
   const rootWith = (block: Partial<BlockOfCalls>) =>
     simulated(createWorld({}), [block])[0]?.block.header.stateRoot
   assert.deepEqual(
@@ -152,7 +152,7 @@ const LOGS = '0 0 LOG0'
 /** Calls the account with this number. */
 const calling = (n: number): string => `0 0 0 0 0 ${toHex(address(n))} GAS CALL POP`
 
-test('the index of a log counts the logs of reverted frames and of failed calls', () => {
+test('log indexes count the logs of reverted frames and failed calls', () => {
   const world = createWorld({
     2: { code: code(`${LOGS} ${calling(3)} ${LOGS} ${calling(4)} ${calling(3)}`) },
     3: { code: code(`${LOGS} 7 0 0 LOG1 0 0 REVERT`) },

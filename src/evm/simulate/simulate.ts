@@ -1,6 +1,6 @@
 /**
- * eth_simulateV1 (execution-apis): blocks of calls on top of a block, each with overrides of its own. They are made as
- * geth makes them, to the hash of their headers.
+ * Implements `eth_simulateV1` (execution-apis): runs blocks of calls on top of a base block, each with its
+ * own overrides. The blocks match geth's exactly, including their hashes.
  */
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import type { Missing } from '#evm/pre-check.ts'
@@ -19,20 +19,25 @@ export interface Simulation extends Manner {
 export interface SimulationContext {
   readonly base: Base
   readonly config: ChainConfig
-  /** Blocks, those that fill gaps too. */
+  /** Maximum number of blocks, including those that fill gaps. */
   readonly blocksMax: number
-  /** Of all calls together. */
+  /** Maximum gas of all calls together. */
   readonly gasMax: bigint
-  /** Of return data and logs. */
+  /** Maximum bytes of return data and logs. */
   readonly bytesMax: number
   readonly pace: Pace
-  /** Shared by the simulations of a thread. It changes no result. */
+  /** A cache shared by the simulations of a thread. It does not affect results. */
   readonly usualBlocks?: UsualBlocks
 }
 
 type Outcome = readonly SimulatedBlock[] | SimulationFailure | Missing
 
-/** @throws Fault core/trap; what the base's state or the pace throws */
+/**
+ * Runs a simulation on top of the base block without storing anything.
+ *
+ * @returns the simulated blocks, a failure of the entire request, or the keys of missing state
+ * @throws Fault wasm/trap, and anything that the base state or `pace` throws
+ */
 export function simulate(manner: Simulation, context: SimulationContext): Outcome {
   const { base, config, blocksMax, pace, usualBlocks } = context
   const blocks = completeChain(manner.blocks, base.header, blocksMax)

@@ -1,6 +1,7 @@
 /**
- * One simulated block: overrides, system calls, calls, withdrawals, requests, and a header with all its roots. Its calls
- * run in one session of the EVM, so each sees what those before it have changed.
+ * Builds one simulated block: applies overrides, runs system calls, calls, withdrawals and requests, and
+ * computes the header with all its roots. The calls run in one EVM session, so each sees the changes of
+ * earlier ones.
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
@@ -33,7 +34,7 @@ export interface SimulatedBlock {
   readonly block: Block
   /** One for each transaction. */
   readonly calls: readonly SimulatedCall[]
-  /** EIP-7685: type ‖ data each; undefined before Prague. */
+  /** Execution requests (EIP-7685), each as type ‖ data. Undefined before Prague. */
   readonly requests: Requests
 }
 
@@ -45,20 +46,22 @@ export interface Run {
   readonly pace: Pace
 }
 
-/** A block without calls and overrides, which has run already (`usual-blocks.ts`). */
+/** The cached result of running a block without calls or overrides (`empty-block-cache.ts`). */
 export interface UsualBlock {
   readonly draft: Draft
   readonly changes: ChainChanges
   readonly requests: Requests
-  /** The accounts that it has read. */
+  /** The accounts that its system calls read. */
   readonly read: readonly Address[]
 }
 
 type Requests = readonly Uint8Array[] | undefined
 
 /**
- * Adds the block to the chain of the run.
- * @param usual the chain has its changes already. The outcome is `missing` if the block depends on them.
+ * Simulates a block and appends it to the simulation's chain.
+ *
+ * @param cached an empty block whose changes the chain already has. The outcome is `missing` if the calls
+ *   depend on them.
  */
 export function simulateBlock(
   wanted: NumberedBlock,
@@ -112,7 +115,7 @@ function hiding(view: StateView, hidden: readonly Address[]): StateView {
 }
 
 interface Session {
-  /** Without transactions yet. */
+  /** The block, still without transactions. */
   readonly draft: Block
   readonly rules: Rules
   readonly calls: BlockCalls
@@ -120,7 +123,7 @@ interface Session {
   readonly usual: UsualBlock | undefined
 }
 
-/** What the header says of the state after the block. */
+/** The execution results that the final header commits to. */
 interface Ended {
   readonly stateRoot: Uint8Array
   readonly requests: Requests
@@ -169,13 +172,13 @@ function runCalls(
 }
 
 /**
- * Withdrawals or rewards, then requests. But revm drops a credit from the access list (EIP-7928) if a system
- * call to that account follows. So from Amsterdam on credits come last, as in real blocks. No system contract
- * reads a balance.
+ * Applies withdrawals or rewards, then collects requests. However, revm drops a credit from the access list
+ * (EIP-7928) if a system call to that account follows, so from Amsterdam on credits come last, as in real
+ * blocks. No system contract reads a balance.
  */
 function endBlock(evm: Evm, { draft, rules, calls, usual }: Session): Requests | Failure {
   if (usual !== undefined) return usual.requests && withDeposits(usual.requests, calls.receipts, rules)
-  // A block without difficulty gives no reward, even where its rules are from before the Merge.
+  // A block with zero difficulty pays no reward, even under pre-Merge rules.
   const isCredited = draft.header.difficulty !== 0n || isActive(rules, 'merge')
   const credit = (): Failure | undefined => (isCredited ? creditBlock(evm, draft, rules) : undefined)
   const collect = (): Requests | Failure =>
@@ -185,7 +188,7 @@ function endBlock(evm: Evm, { draft, rules, calls, usual }: Session): Requests |
   return credit() ?? requests
 }
 
-/** Ends the session of the EVM, whose changes then belong to the state. */
+/** Ends the EVM session and applies its changes to the simulated state. */
 function settle(evm: Evm, { rules, run: { chain } }: Session): Pick<Ended, 'stateRoot' | 'accessList'> {
   const changes = evm.finish()
   return { stateRoot: chain.change(deltaFrom(changes, chain.state, rules)), accessList: changes.accessList }

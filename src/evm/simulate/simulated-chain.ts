@@ -1,6 +1,6 @@
 /**
- * What a simulation builds on its base: the newest block, the state after it, and that state's trie. Nothing of it is
- * stored.
+ * The in-memory chain that a simulation builds on its base block: the latest header, the state after it and
+ * that state's trie. Nothing is persisted.
  */
 import type { Delta } from '#chain/delta/delta.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
@@ -19,7 +19,7 @@ export interface Base {
   readonly trie: TrieReader
 }
 
-/** What blocks have changed over a base. It does not refer to the base. */
+/** The changes that simulated blocks have made to a base. Holds no reference to the base. */
 export interface ChainChanges {
   readonly delta: Delta
   readonly tries: StagedTries
@@ -35,7 +35,7 @@ export class SimulatedChain {
   readonly #hashes = new Map<number, string>()
   #head: Header
 
-  /** @param earlier of another chain on the same base, to go on from */
+  /** @param earlier the changes of another chain on the same base, from which to continue */
   constructor({ header, view, trie }: Base, pace: Pace, earlier?: ChainChanges) {
     this.#head = header
     this.state = new StagedState(withHashes(view, this.#hashes))
@@ -61,7 +61,7 @@ export class SimulatedChain {
     return this.#head
   }
 
-  /** The state root after the changes, 32 bytes. */
+  /** Applies a delta and returns the new 32-byte state root. */
   change(delta: Delta): Uint8Array {
     this.state.apply(delta)
     return updateStateTrie(this.#rows, delta, this.state, this.#branches)
@@ -77,7 +77,7 @@ export class SimulatedChain {
   }
 }
 
-/** The same state, in which BLOCKHASH also finds the simulated blocks. */
+/** Wraps a view so that BLOCKHASH also resolves simulated blocks. */
 function withHashes(view: StateView, hashes: ReadonlyMap<number, string>): StateView {
   return {
     account: (address, out) => view.account(address, out),

@@ -31,7 +31,7 @@ const DEPOSITING = code(
   `${DEPOSIT_WORDS.map(([at, word]) => `${word} ${at} MSTORE`).join(' ')} ${DEPOSIT_EVENT} 576 0 LOG1`,
 )
 
-/** Rigs of one fork have the same config. */
+/** Test setups for the same fork share one config. */
 const CONFIGS = new Map<Fork, ChainConfig>()
 
 function rig(fork: Fork, helperWei = 5n) {
@@ -120,7 +120,7 @@ const COUNT: Simulation = {
 }
 
 for (const fork of ['shanghai', 'cancun', 'osaka', 'amsterdam'] as const)
-  test(`the shortcut changes no simulation (${fork})`, () => {
+  test(`EmptyBlockCache does not change simulation results (${fork})`, () => {
     const { run } = rig(fork)
     const usualBlocks = new UsualBlocks()
     fc.assert(
@@ -131,7 +131,7 @@ for (const fork of ['shanghai', 'cancun', 'osaka', 'amsterdam'] as const)
     )
   })
 
-test('from the third simulation on a base, no system call runs', () => {
+test('EmptyBlockCache skips system calls from the third simulation on a base', () => {
   const { run, seen } = rig('osaka')
   const usualBlocks = new UsualBlocks()
   const runsSystemCalls = (): boolean => {
@@ -142,21 +142,21 @@ test('from the third simulation on a base, no system call runs', () => {
   assert.deepEqual([runsSystemCalls(), runsSystemCalls(), runsSystemCalls()], [true, true, false])
 })
 
-test('the same block with another state has system calls of its own', () => {
+test('EmptyBlockCache does not reuse a block whose base state differs', () => {
   const [first, second] = [rig('osaka', 5n), rig('osaka', 6n)]
   const usualBlocks = new UsualBlocks()
   for (let i = 0; i < 3; i++) first.run(COUNT, usualBlocks)
   assert.deepEqual(second.run(COUNT, usualBlocks), second.run(COUNT))
 })
 
-test('a fork that is told later counts for the next simulation', () => {
+test('EmptyBlockCache is invalidated by a newly announced fork', () => {
   const [{ run }, { config }] = [rig('cancun'), rig('osaka')]
   const usualBlocks = new UsualBlocks()
   for (let i = 0; i < 3; i++) run(COUNT, usualBlocks)
   assert.deepEqual(run(COUNT, usualBlocks, config), run(COUNT, undefined, config))
 })
 
-test('a withdrawal to a system contract is in the access list, although a system call to it follows', () => {
+test('the access list keeps a withdrawal to a system contract that is called afterwards', () => {
   const listHashWith = (amount: bigint): unknown => {
     const withdrawals = [{ index: 0n, validatorIndex: 0n, address: WITHDRAWALS, amount }]
     const blocks = [{ block: { withdrawals }, state: new Map(), calls: [] }]

@@ -1,9 +1,11 @@
 /**
- * Most simulations begin with a block whose header has no overrides. That header and the block's system calls are the
- * same for all simulations on one base, and cost more than a token transfer. So they are computed once.
+ * Caches the header and system calls of a simulation's first block. Most simulations start with a block
+ * without header overrides. Its header and system calls are the same for all simulations on one base and cost
+ * more than a token transfer, so they are computed once.
  *
- * This is right if the user's calls touch no account that the system calls read: then their order does not matter.
- * The user's calls see those accounts as missing, and a simulation that needs one starts again without the shortcut.
+ * This is correct if the user's calls touch no account that the system calls read, because then their order
+ * does not matter. The user's calls see those accounts as missing, and a simulation that needs one restarts
+ * without the cache.
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import { isActive } from '#chain/fork/rules.ts'
@@ -16,28 +18,34 @@ import { draftOf } from './draft-header.ts'
 import { type Run, simulateBlock, type UsualBlock } from './simulated-block.ts'
 import { type Base, SimulatedChain } from './simulated-chain.ts'
 
-/** The newest bases, each with and without validation. */
+/** Maximum number of entries. A base has separate entries with and without validation. */
 const KEPT_MAX = 8
-/** Ethereum's system calls read five accounts. Each read of a user's call is compared with all. */
+/**
+ * Ethereum's system calls read five accounts. Every account that a user's call reads is compared with all of
+ * them.
+ */
 const READ_ACCOUNTS_MAX = 16
 
 type Terms = Pick<Run, 'config' | 'manner' | 'pace'>
 
+/** Caches the result of running an empty block on each recently used base. */
 export class UsualBlocks {
-  /** A base that is named only once, as most old blocks are, is not worth an empty block. */
+  /** A block is computed on the second use of its base, because most old blocks are used only once. */
   readonly #kept = new Map<string, UsualBlock | 'namedOnce' | 'unfit'>()
-  /** A master may tell of a new fork while this process runs. */
+  /** The config of the cached entries. It changes if a master announces a new fork. */
   #config: object | undefined
 
   /**
-   * @param first the first block of a simulation on this base
-   * @throws as `simulate`
+   * Returns the cached empty block for a base, or undefined if the simulation must run without it.
+   *
+   * @param first the simulation's first block
+   * @throws the same errors as `simulate`
    */
   find(first: NumberedBlock, base: Base, terms: Terms): UsualBlock | undefined {
     if (Object.keys(first.block).length > 0) return undefined
     if (terms.config.json !== this.#config) this.#kept.clear()
     this.#config = terms.config.json
-    // The root too, because a frame that is derived again may give a block another state.
+    // The key includes the state root, because a re-derived frame may change a block's state.
     const key = `${base.header.hash}${toHex(trieRootOf(base.trie, ACCOUNTS))}${terms.manner.validation}`
     const known = this.#kept.get(key)
     if (known === undefined && this.#kept.size === KEPT_MAX)
@@ -61,7 +69,10 @@ function runEmpty(first: NumberedBlock, base: Base, terms: Terms): UsualBlock | 
   return { draft, changes: chain.changes(), requests: empty.requests, read }
 }
 
-/** The EVM reads an account before its slots and its code. */
+/**
+ * Records the accounts that are read. That is enough, because the EVM reads an account before its slots and
+ * code.
+ */
 function noting(view: StateView, read: Address[]): StateView {
   return {
     account(address, out) {

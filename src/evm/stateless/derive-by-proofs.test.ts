@@ -14,7 +14,7 @@ import { deriveByProofs, type Proofs } from './derive-by-proofs.ts'
 
 /** Stores its second word in the slot of its first. */
 const STORE = code('32 CALLDATALOAD 0 CALLDATALOAD SSTORE STOP')
-/** Reads the slot that slot 1 names, then that one, and stores what it finds. */
+/** Follows two slot pointers from slot 1 and stores the value that it finds. */
 const FOLLOW = code('1 SLOAD SLOAD SLOAD 9 SSTORE 3 NUMBER SUB BLOCKHASH 8 SSTORE STOP')
 const SLOTS = 24
 
@@ -46,9 +46,9 @@ function scene(cleared: readonly number[]) {
   return { block, rules: world.rules, witness, parent, first: first.header, before, after, codes: old.codes }
 }
 
-/** Asks until nothing is missing. */
+/** Fetches proofs in rounds until nothing is missing. */
 function byRounds({ block, rules, parent, first, before, after, codes }: ReturnType<typeof scene>) {
-  dropInstances() // the EVM keeps codes that it has run
+  dropInstances() // the EVM caches code that it has run
   let proofs: Proofs = { state: [], codes: [], headers: [parent.rlp] }
   for (let rounds = 1; ; rounds++) {
     assert.ok(rounds < 12, 'each round finds what the next one needs')
@@ -68,7 +68,7 @@ function frameIn(outcome: { frame: Frame } | { difference: unknown } | { missing
   return 'frame' in outcome ? outcome.frame : assert.fail(JSON.stringify(outcome))
 }
 
-test('a block is proven in rounds by proofs of the keys that each run names', () => {
+test('deriveByProofs verifies a block in rounds, from proofs of the keys that each run reports', () => {
   const all = scene([4, 5, 6])
   const { outcome, rounds } = byRounds(all)
   const whole = frameIn(deriveBlock(all.block, all.rules, all.witness))
@@ -76,7 +76,7 @@ test('a block is proven in rounds by proofs of the keys that each run names', ()
   assert.ok(rounds > 4, 'one read leads to the next')
 })
 
-test('the neighbour of a removed slot comes from the proof of that slot after the block', () => {
+test('deriveByProofs takes the sibling of a deleted slot from its post-state proof', () => {
   let needed = 0
   for (let slot = 0; slot < SLOTS; slot++) {
     const { outcome, proofs } = byRounds(scene([slot]))
@@ -87,7 +87,7 @@ test('the neighbour of a removed slot comes from the proof of that slot after th
   frameIn(byRounds(scene(Array.from({ length: SLOTS - 1 }, (_, i) => i))).outcome)
 })
 
-test('a wrong block is refused by the name of the field, also where leaves were removed', () => {
+test('deriveByProofs rejects an invalid block and names the field, even if leaves were deleted', () => {
   for (const fields of [{ stateRoot: new Uint8Array(32) }, { receiptsRoot: new Uint8Array(32) }]) {
     const whole = scene([1, 2, 3])
     const header = headerFromFields({ ...whole.block.header, ...fields })
@@ -97,7 +97,7 @@ test('a wrong block is refused by the name of the field, also where leaves were 
   }
 })
 
-test('a run names an account once, with all slots that it lacks', () => {
+test('deriveByProofs reports each account once, with all its missing slots', () => {
   const { block, rules, parent } = scene([1])
   const outcome = deriveByProofs(block, rules, { state: [], codes: [], headers: [parent.rlp] })
   assert.ok('missing' in outcome)

@@ -1,6 +1,6 @@
 /**
- * Proves a block on proofs of single keys, in rounds. All keys that a block reads are known only after it has run. So
- * a run names what it lacks, and the caller comes again with more.
+ * Verifies a block from Merkle proofs of individual keys, in rounds. The keys that a block reads are known
+ * only after it has run, so each run reports what is missing and the caller retries with more proofs.
  */
 import type { Block, Frame } from '#chain/block/frame.ts'
 import type { Difference } from '#chain/block/verify-block.ts'
@@ -14,14 +14,20 @@ import { frameOf, rootDifference, stateBefore, withdrawalsDifference } from '#ev
 import { GuessedState, type MissingState } from './guessed-state.ts'
 
 export interface Proofs extends Witness {
-  /** Nodes of the proofs of removed keys after the block. */
+  /** Nodes from the post-state proofs of deleted keys. */
   readonly after?: readonly Uint8Array[]
 }
 
 /** How the keys were found: `bal` by the block's access list. */
 type KeySource = 'bal' | 'proofs'
 
-/** @throws what `deriveBlock` throws */
+/**
+ * Executes a block on the proofs collected so far and verifies it against its header, including the state
+ * root.
+ *
+ * @returns the frame, the first mismatch, or the state to fetch before the next round
+ * @throws the same errors as `deriveBlock`
+ */
 export function deriveByProofs(
   block: Block,
   rules: Rules,

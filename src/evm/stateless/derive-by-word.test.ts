@@ -13,8 +13,8 @@ import { deriveByWord, type Told } from './derive-by-word.ts'
 /** Adds the value of each call to slot 1, and remembers a block's hash. */
 const COUNT = code('1 SLOAD CALLVALUE ADD 1 SSTORE 2 NUMBER SUB BLOCKHASH 2 SSTORE STOP')
 
-test('a block is executed on values that a client says, which are asked for until all are there', () => {
-  dropInstances() // the EVM keeps codes that it has run
+test('deriveUnproven executes a block on reported values, requesting more until none is missing', () => {
+  dropInstances() // the EVM caches code that it has run
   const world = createWorld({ 1: { balance: 10n ** 18n }, 2: { code: COUNT, storage: { 1: 7n } } })
   const first = sealBlock(nextBlock(world, []), world)
   const unsealed = nextBlock({ ...world, header: first.header }, [

@@ -1,7 +1,7 @@
 /**
- * Executes a block on values that its client has reported, without a proof. Development clients have state
- * that no header commits to: they change it without a block, and a fork of another chain has no state root at
- * all. Receipts and gas must still match the header.
+ * Executes a block on state values that were reported without a proof. Dev nodes have state that no header
+ * commits to: they change it without a block, and a fork of another chain has no state root at all. Receipts
+ * and gas must still match the header.
  */
 import type { Block, Frame } from '#chain/block/frame.ts'
 import type { Difference } from '#chain/block/verify-block.ts'
@@ -14,7 +14,7 @@ import { frameOf } from '#evm/block/derive-block.ts'
 import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { GuessedState, type MissingState } from './guessed-state.ts'
 
-/** Plain values that can leave a thread. */
+/** Parent state without proofs, as plain values that can be sent between threads. */
 export interface Told {
   /** `ACCOUNT_BYTES` each; undefined where there is no such account. */
   readonly accounts: ReadonlyMap<Hex, Uint8Array | undefined>
@@ -24,7 +24,12 @@ export interface Told {
   readonly blockHashes: ReadonlyMap<number, BlockHash>
 }
 
-/** @throws Fault core/trap */
+/**
+ * Executes a block on unproven state and checks everything in its header except the state root.
+ *
+ * @returns a frame at level `receipts`, the first mismatch, or the state to fetch before retrying
+ * @throws Fault wasm/trap
+ */
 export function deriveByWord(
   block: Block,
   rules: Rules,

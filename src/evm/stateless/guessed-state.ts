@@ -1,20 +1,20 @@
 /**
- * Lets a block run on incomplete state. An unknown key counts as absent and is recorded, so that one run
- * finds many missing keys. The result is valid only if no key was recorded. A missing code ends the run,
- * because the core caches codes by their hashes for later runs.
+ * A state view for speculative execution on incomplete state. An unknown key is recorded and reads as absent,
+ * so one run discovers many missing keys. The result is valid only if no key was recorded. Missing code
+ * aborts the run instead, because the EVM instance caches code by hash for later runs.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { KeySet, type StateKeys } from '#chain/proof/state-keys.ts'
 import { EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 
-/** What a run needs and does not have, as plain values. */
+/** The state that a run needed but did not have, as plain values. */
 export interface MissingState {
-  /** Of the state before the block. */
+  /** Accounts and slots of the parent state. */
   readonly keys: StateKeys
-  /** Accounts before the block whose codes are needed. */
+  /** Accounts of the parent state whose code is needed. */
   readonly codes: readonly Hex[]
-  /** Keys that the block removed. Their proofs after the block have the nodes that are needed. */
+  /** Keys that the block deleted. Their post-state proofs contain the missing trie nodes. */
   readonly removed: StateKeys
   /** The oldest block whose hash is needed. */
   readonly blockHash?: number
@@ -26,7 +26,7 @@ export class GuessedState implements StateView {
   readonly #known: StateView
   readonly #keys = new KeySet()
   readonly #codes = new Set<Hex>()
-  /** A code is asked for by an account that has it. */
+  /** An account for each code hash, because code is requested by address. */
   readonly #ownerOf = new Map<Hex, Hex>()
   #blockHash: number | undefined
 
@@ -34,7 +34,7 @@ export class GuessedState implements StateView {
     this.#known = known
   }
 
-  /** Undefined where nothing had to be guessed. */
+  /** Returns the missing state, or undefined if every read succeeded. */
   missing(): MissingState | undefined {
     if (this.#keys.size + this.#codes.size === 0 && this.#blockHash === undefined) return undefined
     const blockHash = this.#blockHash

@@ -14,12 +14,12 @@ const worldWith = (count: bigint) =>
 const world = worldWith(7n)
 const block = sealBlock(nextBlock(world, [{ from: address(1), nonce: 0, to: address(2), value: 5n }]), world)
 
-test('another process executes a block on its prestate in one run, although the recording core knew the code', () => {
+test('a recorded prestate suffices to execute the block in one run, even if the recording EVM had cached the code', () => {
   const { rows, delta } = recordPrestate(block, world.rules, worldWith(7n).view)
   dropInstances()
   assert.partialDeepStrictEqual(deriveByWord(block, world.rules, toldOf(rows)), { frame: { delta } })
 })
 
-test('a state on which the block has other receipts gives no prestate', () => {
+test('recordPrestate throws if the state yields different receipts', () => {
   assert.throws(() => recordPrestate(block, world.rules, worldWith(0n).view), { code: 'copy/block-differs' })
 })

@@ -1,4 +1,7 @@
-/** All that a block reads of the state before it, as rows that can leave a process. */
+/**
+ * Records and decodes a block's prestate: everything that it reads from the parent state, as key-value rows
+ * that can be sent to another process.
+ */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
 import { hashText, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
@@ -12,14 +15,18 @@ import { Fault } from '#lib/fault.ts'
 import type { Told } from './derive-by-word.ts'
 
 /**
- * The length of a key says what it names: an address (20 bytes), an address and a slot (52), a code's hash (32), or
- * a block's number (fewer). The value of an absent account is empty.
+ * The length of a key identifies its kind: an address (20 bytes), an address and a slot (52), a code hash
+ * (32) or a block number (shorter). The value of an absent account is empty.
  */
 export type Prestate = readonly { readonly key: Uint8Array; readonly value: Uint8Array }[]
 
 const [ADDRESS_BYTES, WORD_BYTES, CODE_HASH_AT] = [20, 32, 40]
 
-/** Executes a block, and notes what it reads. @throws Fault copy/block-differs, core/trap */
+/**
+ * Executes a block and returns the state that it read, along with its delta.
+ *
+ * @throws Fault copy/block-differs if the results do not match the header; wasm/trap
+ */
 export function recordPrestate(
   block: Block,
   rules: Rules,
@@ -33,10 +40,10 @@ export function recordPrestate(
     const { field, expected, computed } = checked.difference
     throw new Fault(
       'copy/block-differs',
-      `block ${number} has ${field} ${expected}, and this state gives ${computed}`,
+      `block ${number} does not match local state: header has ${field} ${expected}, computed ${computed}`,
     )
   }
-  valuesBefore(checked.delta, view) // a frame needs them too
+  valuesBefore(checked.delta, view) // records the replaced values, which a frame also needs
   return { delta: checked.delta, rows: [...noted].map(([key, value]) => ({ key: fromHex(key), value })) }
 }
 
@@ -45,7 +52,7 @@ function noting(state: StateView, note: (key: Uint8Array, value: Uint8Array) => 
     account(address, out) {
       const found = state.account(address, out)
       note(address, out.slice(0, found === Lookup.found ? ACCOUNT_BYTES : 0))
-      // The core does not ask for a code that it has run before.
+      // Record the code now, because the EVM does not request code that it has cached.
       const codeHash = out.slice(CODE_HASH_AT, ACCOUNT_BYTES)
       const code = found === Lookup.found ? state.code(codeHash) : undefined
       if (code !== undefined) note(codeHash, code)
@@ -66,7 +73,11 @@ function noting(state: StateView, note: (key: Uint8Array, value: Uint8Array) => 
   }
 }
 
-/** @throws Fault chain/malformed */
+/**
+ * Decodes prestate rows into the input of `deriveUnproven`.
+ *
+ * @throws Fault chain/malformed
+ */
 export function toldOf(rows: Prestate): Told {
   const accounts = new Map<Hex, Uint8Array | undefined>()
   const slots = new Map<Hex, Map<Hex, Uint8Array>>()
@@ -77,7 +88,7 @@ export function toldOf(rows: Prestate): Told {
     else if (key.length === ADDRESS_BYTES && [0, ACCOUNT_BYTES].includes(value.length))
       accounts.set(toHex(key), value.length === 0 ? undefined : value)
     else if (value.length !== WORD_BYTES)
-      throw new Fault('chain/malformed', 'a value of a prestate has a wrong length')
+      throw new Fault('chain/malformed', 'prestate value has an invalid length')
     else if (key.length === ADDRESS_BYTES + WORD_BYTES) {
       const address = toHex(key, 0, ADDRESS_BYTES)
       slots.set(address, (slots.get(address) ?? new Map()).set(toHex(key, ADDRESS_BYTES), value))

@@ -1,4 +1,4 @@
-/** EVM code for tests, written as it reads: names of instructions and hex of what is pushed. */
+/** A minimal EVM assembler for tests. */
 import { bigintTo, concatBytes, fromHex } from '#lib/bytes.ts'
 
 const OPCODES: Record<string, number> = {
@@ -11,7 +11,10 @@ const OPCODES: Record<string, number> = {
   REVERT: 0xfd, INVALID: 0xfe, SELFDESTRUCT: 0xff,
 } // biome-ignore format: one table
 
-/** `code('1 0 SSTORE STOP')`: a name is an instruction, a decimal or 0x number is pushed in as few bytes as it needs, `.0c` is one byte. */
+/**
+ * Assembles bytecode from text such as `1 0 SSTORE STOP`. A mnemonic becomes its opcode, a decimal or 0x
+ * number becomes the shortest PUSH (at least PUSH1), and `.0c` becomes one raw byte.
+ */
 export function code(text: string): Uint8Array {
   const words = text.split(/\s+/).filter((word) => word !== '')
   return concatBytes(...words.map(assemble))

@@ -1,4 +1,4 @@
-/** A whole state in memory, for tests and small tools: changed by deltas, read as a view. */
+/** A full state held in memory, for tests and small tools. */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { accountAt, slotAt } from '#chain/delta/delta-builder.ts'
 import type { AccountChange, Delta, SlotChange } from '#chain/delta/delta.ts'
@@ -8,6 +8,7 @@ import { bigintTo, fromHex, toHex } from '#lib/bytes.ts'
 
 type Account = Exclude<AccountChange['after'], undefined>
 
+/** Implements `StateView` over maps, and updates them by applying deltas. */
 export class MapState implements StateView {
   readonly accounts = new Map<string, Account>()
   readonly slots = new Map<string, Map<string, Uint8Array>>()
@@ -34,7 +35,7 @@ export class MapState implements StateView {
     for (const { hash, code } of delta.codes) this.codes.set(toHex(hash), code)
   }
 
-  /** The state as changes from nothing: for its root. */
+  /** Lists all accounts and slots, for computing the state root. */
   contents(): { accounts: AccountChange[]; slots: SlotChange[] } {
     return {
       accounts: [...this.accounts].map(([address, after]) => ({ address: fromHex(address), after })),

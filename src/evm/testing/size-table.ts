@@ -1,11 +1,11 @@
 /**
- * Programs that fail for an operand that is too large, each with geth 1.17.8's words for it.
- * `UPDATE=1 node --test test/e2e/geth/calls.e2e.test.ts` writes them anew.
+ * Reads and writes the test table of programs that fail on an oversized operand, each with the error message
+ * of geth 1.17.8. `UPDATE=1 node --test test/e2e/geth/calls.e2e.test.ts` regenerates it.
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 
 export interface SizeCase {
-  /** For `code` in bytecode.ts. */
+  /** Assembly for `code` in bytecode.ts. */
   readonly program: string
   readonly words: string
 }

@@ -1,4 +1,7 @@
-/** Witnesses of a small state, and blocks whose headers hold what their execution gives. */
+/**
+ * Test helpers that build witnesses and proofs for a small state, and blocks whose headers match their
+ * execution.
+ */
 import type { Block } from '#chain/block/frame.ts'
 import {
   commitToReceipts,
@@ -24,7 +27,7 @@ import { executeBlock } from '#evm/block/execute-block.ts'
 import type { MapState } from './map-state.ts'
 import type { World } from './world.ts'
 
-/** All of a state, and the header of its block. */
+/** Builds a witness that contains the full state and the header of its block. */
 export function wholeWitness(header: Header, state: MapState): Witness {
   const { accounts, storages } = entriesOf(state)
   const nodes = [...storages.values(), accounts].flatMap((entries) =>
@@ -33,7 +36,7 @@ export function wholeWitness(header: Header, state: MapState): Witness {
   return { state: nodes, codes: [...state.codes.values()], headers: [header.rlp] }
 }
 
-/** The nodes that eth_getProof gives for these keys. */
+/** Returns the trie nodes that `eth_getProof` would return for these keys. */
 export function proofNodes(state: MapState, keys: StateKeys): Uint8Array[] {
   const { accounts, storages } = entriesOf(state)
   return [...keys].flatMap(([address, slots]) => [
@@ -67,10 +70,10 @@ function entriesOf(state: MapState): {
   return { accounts, storages }
 }
 
-/** Executes the block on top of the world and writes the results into its header. The world then is after it. */
+/** Executes the block, writes the results into its header, and advances the world's state past it. */
 export function sealBlock(block: Block, { rules, view }: World): Block {
   const executed = executeBlock(block, rules, view)
-  assert(executed.kind === 'executed', 'a test builds blocks that can be executed')
+  assert(executed.kind === 'executed', 'test block must be executable')
   view.applyDelta(executed.delta)
   const { accounts, slots } = view.contents()
   const { root, bloom } = commitToReceipts(executed.receipts)

@@ -1,4 +1,4 @@
-/** A small state at one block of a fork, and blocks on top of it, for tests. */
+/** Test fixtures: a small genesis state at a chosen fork, and blocks on top of it. */
 import type { Block, Withdrawal } from '#chain/block/frame.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -23,7 +23,7 @@ export interface World {
   readonly view: MapState
 }
 
-/** Forks that a test may want, oldest first, with the key that schedules each. */
+/** The forks that a test can select, oldest first, with their config keys. */
 const SCHEDULE: readonly (readonly [fork: Fork, key: string])[] = [
   ['homestead', 'homesteadBlock'], ['tangerine', 'eip150Block'], ['spuriousDragon', 'eip155Block'], ['spuriousDragon', 'eip158Block'], ['byzantium', 'byzantiumBlock'],
   ['constantinople', 'constantinopleBlock'], ['petersburg', 'petersburgBlock'], ['istanbul', 'istanbulBlock'], ['berlin', 'berlinBlock'],
@@ -31,7 +31,7 @@ const SCHEDULE: readonly (readonly [fork: Fork, key: string])[] = [
   ['prague', 'pragueTime'], ['osaka', 'osakaTime'], ['amsterdam', 'amsterdamTime'],
 ] // biome-ignore format: one table
 
-/** `0x10…` and ends in `n`: no precompile. */
+/** Returns a test address that starts with `0x10` and ends in `n`, so it is never a precompile. */
 export function address(n: number): Uint8Array {
   const bytes = new Uint8Array(20)
   bytes[0] = 0x10
@@ -39,7 +39,11 @@ export function address(n: number): Uint8Array {
   return bytes
 }
 
-/** @param accounts by `n` of their {@link address} */
+/**
+ * Creates a genesis state at `fork`.
+ *
+ * @param accounts keyed by the `n` of their {@link address}
+ */
 export function createWorld(accounts: Readonly<Record<number, WorldAccount>>, fork: Fork = 'osaka'): World {
   const last = SCHEDULE.findLastIndex(([name]) => name === fork)
   const config = Object.fromEntries(SCHEDULE.slice(0, last + 1).map(([, key]) => [key, 0]))
@@ -88,7 +92,7 @@ export interface WorldTransaction {
   readonly authorizations?: SetCodeTransaction['authorizationList']
 }
 
-/** A block on top of the world's. Its roots mean nothing. */
+/** Builds a child of the world's block. The roots in its header are placeholders. */
 export function nextBlock(
   { header, rules }: World,
   transactions: readonly WorldTransaction[],

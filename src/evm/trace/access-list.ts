@@ -1,6 +1,7 @@
 /**
- * The access list of a run, as geth's eth_createAccessList makes it (eth/tracers/logger/access_list_tracer.go):
- * each slot that an instruction names, and each account but the excluded ones. Also in frames that are reverted.
+ * The access list tracer behind `eth_createAccessList`, following geth's
+ * eth/tracers/logger/access_list_tracer.go. It records every slot and every non-excluded account that an
+ * instruction references, even in reverted frames.
  */
 import type { RunWatcher } from '#wasm/run-watcher.ts'
 import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
@@ -12,14 +13,16 @@ export interface AccessListItem {
 
 export interface AccessWatcher {
   readonly touched: NonNullable<RunWatcher['touched']>
-  /** In the order of the addresses, and of the keys of each. */
+  /** Returns the list, sorted by address and then by key. */
   list(): AccessListItem[]
 }
 
 /**
- * @param given what the transaction lists itself; it stays in the list, except for excluded accounts
- * @param excluded accounts that are warm anyway: the sender, the recipient, the precompiles, and from Prague on
- * the authorities. One is listed all the same if its slots were read or written.
+ * Creates a watcher that collects an access list.
+ *
+ * @param given the transaction's own list, which is retained except for excluded accounts
+ * @param excluded accounts that are always warm: the sender, the recipient, the precompiles and, from Prague
+ *   on, the authorities. Such an account is still listed if its slots were read or written.
  */
 export function watchAccess(given: readonly AccessListItem[], excluded: ReadonlySet<Hex>): AccessWatcher {
   const slots = new Map<Hex, Set<Hex>>()

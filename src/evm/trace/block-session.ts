@@ -1,7 +1,6 @@
 /**
- * Runs the transactions of a mined block again, in order, from the state of its parent: first what the block
- * does before them, then one after the other. Each may be watched. What they change is dropped at the end,
- * unless the caller takes the state.
+ * Replays the transactions of a mined block on its parent's state, for tracing. The block's opening system
+ * calls run first, then each transaction in order, optionally with a watcher.
  */
 import type { Block } from '#chain/block/frame.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
@@ -30,8 +29,11 @@ export interface Replay {
 export type NextTransaction = (watcher?: RunWatcher) => EvmOutcome
 
 /**
- * @param run must not await anything, because the thread has one EVM
- * @returns a failure where the block cannot even begin, for want of state
+ * Starts a block replay and passes `run` a function that executes the next transaction. All state changes are
+ * discarded afterwards.
+ *
+ * @param run must be synchronous, because the thread shares one EVM
+ * @returns the result of `run`, or a failure if the block cannot start because state is missing
  */
 export function replayBlock<T>(replay: Replay, run: (next: NextTransaction) => T): T | Failure {
   const evm = threadEvm()
@@ -43,7 +45,9 @@ export function replayBlock<T>(replay: Replay, run: (next: NextTransaction) => T
   }
 }
 
-/** The state that transaction `index` of the block met. */
+/**
+ * Replays the transactions before `index` and returns the resulting state, or a failure if state is missing.
+ */
 export function stateBeforeTransaction(replay: Replay, index: number): StateView | Failure {
   const { rules, view, pace } = replay
   const evm = threadEvm()

@@ -1,6 +1,6 @@
 /**
- * The last step of a frame that fails, as geth 1.17.8 told it in `debug_traceCall`. A line of the table has the fork,
- * how the frame is called, its gas, its code, and the step's `gasCost` and `error`.
+ * Compares the last step of a failing frame with the `debug_traceCall` output of geth 1.17.8. Each line of
+ * the table has the fork, the call type, the gas, the code, and the step's `gasCost` and `error`.
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'

@@ -1,16 +1,23 @@
-/** The changes of a watched run as a delta, so that the next run can begin on its state. */
+/**
+ * Converts the accounts that a traced run touched into a delta, so that the next run can start from the
+ * resulting state.
+ */
 import { makeDelta } from '#chain/delta/delta-builder.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import type { AccountValues, TouchedAccount } from '#wasm/run-watcher.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
 
-/** An empty account does not exist (EIP-161). */
+/** Returns whether an account exists. An empty account does not (EIP-161). */
 export function exists({ nonce, balance, codeHash }: AccountValues): boolean {
   return nonce > 0n || balance > 0n || toHex(codeHash) !== EMPTY_CODE_HASH
 }
 
-/** @param accounts all that the run touched, with their codes */
+/**
+ * Builds the delta of a traced run.
+ *
+ * @param accounts every account that the run touched, including its code
+ */
 export function deltaOfTouched(accounts: readonly TouchedAccount[]): Delta {
   const changed = accounts.filter(({ before, after }) => !isSame(before, after))
   const gone = changed.filter(({ before, after }) => exists(before) && !exists(after))

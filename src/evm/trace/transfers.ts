@@ -12,19 +12,23 @@ const ETHER_ADDRESS = fromHex('0xeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeee')
 const TRANSFER = fromHex('0xddf252ad1be2c89b69c2b068fc378daa952ba7f163c4a11628f55a4df523b3ef')
 
 export interface PlacedLog extends EvmLog {
-  /** In the block. */
+  /** The log's index in the block. */
   readonly index: number
 }
 
 export interface LogWatcher {
   readonly frames: NonNullable<RunWatcher['frames']>
-  /** After the run, in their order. */
+  /** Returns the logs in order. Call it after the run. */
   logs(): readonly PlacedLog[]
-  /** The place after all logs, those of reverted frames too. */
+  /** Returns the next log index, counting the logs of reverted frames too. */
   end(): number
 }
 
-/** @param from the place of the first log */
+/**
+ * Creates a watcher that collects logs and, if `transfers` is `traced`, ether transfers.
+ *
+ * @param from the index of the first log
+ */
 export function watchLogs(from: number, transfers: 'traced' | 'untraced'): LogWatcher {
   const logs: PlacedLog[] = []
   /** For each open frame, the number of logs before it. */

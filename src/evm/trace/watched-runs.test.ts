@@ -20,7 +20,7 @@ const world = createWorld({
   1: { balance: ETHER },
   // A log, then 5 wei to account 9, and another log.
   2: { balance: 100n, code: code(`0 0 LOG0 ${call(9, 5)} 0 0 LOG0`) },
-  // The same by a frame that is reverted.
+  // The same transfer in a frame that reverts.
   3: { balance: 100n, code: code(`${call(9, 5)} 0 0 REVERT`) },
   4: { balance: 100n, code: code(`${call(3, 1)} ${call(2, 2)}`) },
   5: { balance: 7n, code: code(`0x${hexOf(9)} SELFDESTRUCT`) },
@@ -58,13 +58,13 @@ function transfersOf(n: number): string[] {
   return watcher.logs().map(told)
 }
 
-test('transfers stand among the logs, each at its place, and none of what was reverted', () => {
+test('watchLogs interleaves transfers with logs and drops those of reverted frames', () => {
   assert.deepEqual(transfersOf(2), ['3 wei to 2', 'log of 2', '5 wei to 9', 'log of 2'])
   assert.deepEqual(transfersOf(4), ['3 wei to 4', '2 wei to 2', 'log of 2', '5 wei to 9', 'log of 2'])
   assert.deepEqual(transfersOf(5), ['3 wei to 5', '10 wei to 9'])
 })
 
-test('an access list has what instructions named, also in frames that were reverted', () => {
+test('watchAccess lists the keys that instructions reference, even in reverted frames', () => {
   const sender = toHex(address(1))
   const watcher = watchAccess([], new Set([sender, toHex(address(7))]))
   run(7, watcher)
@@ -78,7 +78,7 @@ test('an access list has what instructions named, also in frames that were rever
   )
 })
 
-test('a run tells its frames in order, with how each ended', () => {
+test('a watcher receives frames in order, each with its outcome', () => {
   const events: string[] = []
   const frames = {
     enter: ({ opcode, value }: EnteredFrame) => void events.push(`${opcode.toString(16)} ${value}`),
@@ -99,7 +99,7 @@ test('a run tells its frames in order, with how each ended', () => {
   ])
 })
 
-test('a watcher that throws ends the run, and the next run works', () => {
+test('a throwing watcher aborts the run without affecting the next one', () => {
   const full = new Error('enough')
   const frames = {
     enter() {
@@ -111,7 +111,7 @@ test('a watcher that throws ends the run, and the next run works', () => {
   assert.equal(run(4).kind, 'success')
 })
 
-test('a watched transaction of a block is kept like any other', () => {
+test('a watched transaction keeps its changes in the block session', () => {
   evm.bind(world.view, environment)
   evm.begin()
   const watcher = watchLogs(0, 'traced')
@@ -121,7 +121,7 @@ test('a watched transaction of a block is kept like any other', () => {
   assert.equal(changed && bigintFrom(changed.balance), 6n)
 })
 
-test('a precompile answers where it was moved, and its own address runs ordinary code', () => {
+test('a moved precompile runs at its new address, and its old address runs ordinary code', () => {
   const identity = fromHex(`0x${'4'.padStart(40, '0')}`)
   const outputOf = (n: number | undefined, rules: EvmEnvironment): bigint => {
     evm.bind(world.view, rules)
@@ -141,7 +141,7 @@ test('a precompile answers where it was moved, and its own address runs ordinary
   assert.deepEqual([outputOf(8, environment), outputOf(77, environment)], [42n, 0n])
 })
 
-test('steps are told as JSON, with the price of the one that could not be paid', () => {
+test('steps are reported as JSON, including the cost of the step that ran out of gas', () => {
   let text = ''
   const steps = {
     ...{ hasStack: true, hasMemory: false, hasStorage: true, hasReturnData: false, textBytesMax: 0 },
@@ -160,7 +160,7 @@ test('steps are told as JSON, with the price of the one that could not be paid',
   assert.deepEqual(storage, { [toHex(bigintTo(3n, 32))]: toHex(bigintTo(1n, 32)) })
 })
 
-test('a step that cannot pay its fixed price tells only that, as in geth 1.17.8', () => {
+test('a step that cannot pay its constant gas reports only that cost, as in geth 1.17.8', () => {
   const priceWith = (gas: bigint): unknown => {
     let text = ''
     const steps = {
@@ -174,7 +174,7 @@ test('a step that cannot pay its fixed price tells only that, as in geth 1.17.8'
   assert.deepEqual([priceWith(10_000n), priceWith(32_010n)], [32_000, 32_005])
 })
 
-test('a creation by an account with the last nonce fails, and keeps its gas', () => {
+test('a creation by an account at the maximum nonce fails without consuming its gas', () => {
   const { view } = createWorld({ 1: { balance: ETHER } })
   const account = view.accounts.get(toHex(address(1))) ?? assert.fail()
   view.accounts.set(toHex(address(1)), { ...account, nonce: 2n ** 64n - 1n })

@@ -32,7 +32,7 @@ const fromHost = fc.oneof(
   record({ kind: fc.constant('failed' as const), id, code: fc.string(), message: fc.string() }),
 )
 
-test('what a feed host and its clients say is read as it was said, and a message that ends early is refused', () => {
+test('feed host messages round-trip, and truncated ones are rejected', () => {
   fc.assert(
     fc.property(toHost, (message) => {
       const encoded = encodeToHost(message)
@@ -49,7 +49,7 @@ test('what a feed host and its clients say is read as it was said, and a message
   )
 })
 
-test('bytes that are no message are a fault, never a bug of the reader', () => {
+test('decoding arbitrary bytes throws nothing but a Fault', () => {
   const isFaultOrFine = (decode: (bytes: Uint8Array) => unknown, bytes_: Uint8Array): void => {
     try {
       decode(bytes_)

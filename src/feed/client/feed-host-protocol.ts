@@ -7,12 +7,12 @@ import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { LogBounds, LogRecord, LogSegment } from '#io/record-log/record-log.ts'
 
-/** Bytes of one tail that its client has not acknowledged. */
+/** Limit on the unacknowledged bytes of one tail. */
 export const TAIL_WINDOW_BYTES = 4 * 1024 * 1024
 
 /** Kind and id. */
 const HEAD_BYTES = 5
-/** Of a segment in an answer. */
+/** Encoded size of one segment in a response. */
 const SEGMENT_BYTES = 32
 const TWO_TO_32 = 4_294_967_296
 
@@ -59,7 +59,7 @@ export function encodeToHost(message: ToHost): Uint8Array {
   }
 }
 
-/** @throws Fault feed/protocol */
+/** Decodes a client's message. @throws Fault feed/protocol */
 export function decodeToHost(bytes: Uint8Array): ToHost {
   const r = new Parse(bytes)
   const kind = TO_HOST[r.u8()]
@@ -126,7 +126,7 @@ function sumOf<T>(items: readonly T[], bytesOf: (item: T) => number): number {
   return items.reduce((sum, item) => sum + bytesOf(item), 0)
 }
 
-/** @throws Fault feed/protocol */
+/** Decodes a feed host's message. @throws Fault feed/protocol */
 export function decodeFromHost(bytes: Uint8Array): FromHost {
   const r = new Parse(bytes)
   const kind = FROM_HOST[r.u8()]
@@ -159,7 +159,7 @@ function segmentFrom(r: Parse): LogSegment {
 function malformed(): Fault<'feed/protocol'> {
   return new Fault(
     'feed/protocol',
-    'a message between a feed host and its client is malformed: is something else listening there?',
+    'malformed feed host message: is another program listening at that address?',
   )
 }
 
@@ -181,7 +181,7 @@ class Bytes {
     bytes[this.#at++] = value
     return this
   }
-  /** Of a safe integer. */
+  /** Writes a safe integer as 64 bits. */
   u64(value: number): this {
     return this.u32(Math.floor(value / TWO_TO_32)).u32(value % TWO_TO_32)
   }
@@ -192,7 +192,7 @@ class Bytes {
     return this
   }
   done(): Uint8Array {
-    assert(this.#at === this.#bytes.length, 'a message is as long as was said')
+    assert(this.#at === this.#bytes.length, 'a message must have its declared length')
     return this.#bytes
   }
 }
@@ -216,7 +216,7 @@ class Parse {
   u64(): number {
     return this.u32() * TWO_TO_32 + this.u32()
   }
-  /** A number of items of at least `bytesMin` bytes each, checked against the bytes that are left. */
+  /** Reads a count of items of at least `bytesMin` bytes each, and checks it against the remaining bytes. */
   count(bytesMin: number): number {
     const count = this.u32()
     if (count * bytesMin > this.#bytes.length - this.#at) throw malformed()

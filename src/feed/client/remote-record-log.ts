@@ -1,7 +1,10 @@
 /**
- * The embedded log as other processes use it: a RecordLog over a connection to its host. A lost connection ends it, and its user opens
- * another. An append whose answer was lost may have been written: `feed/append-unknown` says so, and the user reads back to know.
- * A host that stays silent counts as lost. TCP's keep-alive rests while a request is unacknowledged, and Linux retransmits for 15 minutes.
+ * Feed host client: a `RecordLog` that accesses the embedded log over a connection to its host.
+ *
+ * A lost connection closes the log, and the caller opens a new one. An append whose response was lost may
+ * have been written: it fails with `feed/append-unknown`, and the caller reads the feed back to find out. A
+ * silent host also counts as lost, because TCP keep-alive is inactive while data is unacknowledged and Linux
+ * retransmits for 15 minutes.
  */
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { decodeFromHost, encodeToHost, type FromHost, type ToHost } from './feed-host-protocol.ts'
@@ -16,15 +19,18 @@ import type { Call } from '#net/handshake-machine.ts'
 const CONNECT_TIMEOUT_MS = 5_000
 /** Time without any message, while a request other than a trim is pending, before `feed/lost`. */
 export const FEED_HOST_TIMEOUT_MS = 30_000
-/** Silence is counted in checks, so that a pause of this process is not taken for one of the host. */
+/** Silence is counted in checks, so that a pause of this process is not mistaken for a pause of the host. */
 const SILENT_CHECKS_MAX = 6
 
-/** A caller at a feed host; the door `trim` allows `trim` in addition to all other calls. */
+/**
+ * What a caller presents in the handshake. The `trim` service allows `trim` in addition to all other calls.
+ */
 export type FeedCall = Omit<Call, 'versions'>
 
 /**
- * Callers retry after each of these faults, because a mismatched secret or release can be fixed at either
- * end.
+ * Connects to a feed host and performs the handshake. Callers retry after any of the Faults below, because a
+ * mismatched secret or release can be fixed at either end.
+ *
  * @throws Fault net/unreachable, feed/refused, feed/lost
  */
 export async function openRemoteRecordLog(
@@ -45,7 +51,7 @@ export async function openRemoteRecordLog(
     const isRefused = code.startsWith('door/')
     throw new Fault(
       isRefused ? 'feed/refused' : 'feed/lost',
-      `no feed is opened at ${address}: ${messageOf(cause)}`,
+      `cannot open feed at ${address}: ${messageOf(cause)}`,
       { code },
       { cause },
     )
@@ -181,7 +187,7 @@ class Remote implements TrimmableLog {
     const why = cause === undefined ? 'the host closed it' : messageOf(cause)
     this.#lost = new Fault(
       'feed/lost',
-      `the connection to the feed host at ${this.#address} is lost: ${why}`,
+      `lost connection to feed host at ${this.#address}: ${why}`,
       {},
       { cause },
     )
@@ -191,7 +197,7 @@ class Remote implements TrimmableLog {
         fail(
           new Fault(
             'feed/append-unknown',
-            'the connection was lost during an append: read back to know whether it was written',
+            'connection lost during an append: read the feed back to check whether it was written',
             {},
             { cause },
           ),

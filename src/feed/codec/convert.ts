@@ -9,7 +9,7 @@ import { Fault } from '#lib/fault.ts'
 import type { BlockRef as BlockRefMessage } from './gen/drover/feed/v1/feed_pb.js'
 
 export function malformed(what: string): Fault<'wire/malformed'> {
-  return new Fault('wire/malformed', `a record of the feed is malformed: ${what}`, { what })
+  return new Fault('wire/malformed', `malformed feed record: ${what}`, { what })
 }
 
 export function fixed(bytes: Uint8Array, length: number, what: string): Uint8Array {
@@ -40,12 +40,12 @@ export function refFields({ number: n, hash: h }: BlockRef): { number: bigint; h
 }
 
 /**
- * Value 0 of each enumeration is "unspecified", so the value of a name is its index in the domain's list plus
- * one.
+ * Converts a protobuf enum value to its name. Value 0 is "unspecified", so a name's value is its index in
+ * `names` plus one.
  */
 export function name<T extends string>(names: readonly T[], value: number, what: string): T {
   const found = names[value - 1]
-  if (found === undefined) throw malformed(`${what} ${value} is not known`)
+  if (found === undefined) throw malformed(`unknown ${what} ${value}`)
   return found
 }
 

@@ -28,7 +28,7 @@ function open(section: Section | undefined): Uint8Array {
   return raw
 }
 
-test('a frame recorded in schema 1 is read with the generated types alone', () => {
+test('a recorded schema 1 frame can be decoded with only the generated types', () => {
   const frame = fromBinary(FrameSchema, readFileSync(join(import.meta.dirname, 'testdata', 'frame-v1.bin')))
   const transactions = fromBinary(TransactionsSectionSchema, open(frame.transactions))
   const delta = fromBinary(DeltaSectionSchema, open(frame.delta))

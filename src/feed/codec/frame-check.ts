@@ -1,4 +1,4 @@
-/** Checks a whole frame against its feed records and against the commitments of its header. */
+/** Verifies a complete frame against its feed records and against the commitments in its block header. */
 import type { Frame } from '#chain/block/frame.ts'
 import { blockDifference, receiptsDifference } from '#chain/block/verify-block.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -17,6 +17,12 @@ export type FrameVerdict =
   | { readonly kind: 'good'; readonly frame: Frame }
   | { readonly kind: 'bad'; readonly why: string }
 
+/**
+ * Decodes a frame and verifies that its digest, block, parent and delta hash match its feed records. In
+ * `strict` mode it also checks the header's roots.
+ *
+ * @returns `good` with the decoded frame, or `bad` with the reason. Invalid bytes never throw.
+ */
 export function checkFrame(
   bytes: Uint8Array,
   named: NamedFrame,
@@ -45,7 +51,11 @@ function notAsNamed({ block: { header }, deltaHash }: Frame, named: NamedFrame):
     : 'its delta differs from the one in the feed records'
 }
 
-/** Names the first root of the header that body or receipts do not have. */
+/**
+ * Checks a frame's body and receipts against the roots in its header.
+ *
+ * @returns a description of the first mismatch, or undefined if all match.
+ */
 export function notAsCommitted({ block, receipts }: Frame): string | undefined {
   const difference = blockDifference(block) ?? receiptsDifference(block, receipts)
   return (

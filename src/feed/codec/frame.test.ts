@@ -92,12 +92,12 @@ function sample(payload: Uint8Array): Frame {
   }
 }
 
-test('decoding an encoded frame returns the same frame', () => {
+test('encodeFrame and decodeFrame round-trip a frame', () => {
   const frame = sample(utf8('payload'))
   assert.deepEqual(decodeFrame(encodeFrame(frame, zstd), zstd), frame)
 })
 
-test('a frame is bad if its feed records name another block, parent, delta or digest', () => {
+test('checkFrame rejects a frame whose feed records have another block, parent, delta or digest', () => {
   const frame = sample(utf8('payload'))
   const bytes = encodeFrame(frame, zstd)
   const block = refOf(frame.block.header)
@@ -118,12 +118,12 @@ test('a frame is bad if its feed records name another block, parent, delta or di
     assert.equal(verdict(wrong), 'bad', JSON.stringify(wrong))
 })
 
-test('a frame on a living base also has the values that its delta replaces', () => {
+test('a frame of an attached feed round-trips with the previous values of its delta', () => {
   const frame: Frame = { ...sample(utf8('payload')), before, source: 'proofs' }
   assert.deepEqual(decodeFrame(encodeFrame(frame, zstd), zstd), frame)
 })
 
-test('values before that do not fit the delta are refused', () => {
+test('decodeFrame rejects previous values that do not match the delta', () => {
   const refused = (spoiled: Partial<ValuesBefore>, why: RegExp): void => {
     const bytes = encodeFrame({ ...sample(utf8('payload')), before: { ...before, ...spoiled } }, zstd)
     assert.throws(() => decodeFrame(bytes, zstd), why)
@@ -134,8 +134,8 @@ test('values before that do not fit the delta are refused', () => {
   refused({ balances: new Uint8Array(96) }, length)
   refused({ codeHashes: new Uint8Array(32) }, length)
   refused({ slotValues: new Uint8Array() }, length)
-  refused({ exists: Uint8Array.of(0, 2) }, /existence is not 0 or 1/)
-  refused({ exists: Uint8Array.of(0, 0) }, /an account that does not exist has values/)
+  refused({ exists: Uint8Array.of(0, 2) }, /exists flag is not 0 or 1/)
+  refused({ exists: Uint8Array.of(0, 0) }, /a non-existent account has non-zero fields/)
 })
 
 test('encodeFrame reproduces the recorded frame of schema 1 byte for byte', () => {
@@ -154,7 +154,7 @@ test('encodeFrame reproduces the recorded frame of schema 1 byte for byte', () =
   assert.deepEqual(encodeFrame(decodeFrame(recorded, remembering), remembering), new Uint8Array(recorded))
 })
 
-test('a flipped bit in an encoded frame is refused or has no effect', () => {
+test('decodeFrame rejects a flipped bit unless it has no effect', () => {
   const frame: Frame = { ...sample(utf8('payload')), before }
   const bytes = encodeFrame(frame, zstd)
   for (let at = 0; at < bytes.length; at++) {
@@ -166,8 +166,8 @@ test('a flipped bit in an encoded frame is refused or has no effect', () => {
     } catch {
       continue
     }
-    // Not covered by the digests: the level, the source, the header (its hash names the block), plain fields
-    // beside the sections, and whether there are values before.
+    // Not covered by the digests: the level, the source, the header (whose hash identifies the block), plain
+    // fields outside the sections, and whether previous values are present.
     assert.deepEqual(
       { delta: read.delta, receipts: read.receipts, senders: read.block.senders },
       { delta: frame.delta, receipts: frame.receipts, senders: frame.block.senders },
@@ -177,7 +177,7 @@ test('a flipped bit in an encoded frame is refused or has no effect', () => {
   }
 })
 
-test('the parts of a long frame form the same frame again', () => {
+test('the parts from splitFrame reassemble into the same frame', () => {
   const payload = concatBytes(
     ...Array.from({ length: 60_000 }, (_, i) => keccak256(word(i % 256).with(0, i >> 8))),
   )
@@ -304,7 +304,7 @@ test('decodeRecord returns writtenAtMs only if the producer set it', () => {
   assert.equal('writtenAtMs' in decodeRecord(encodeRecord(untimed)), false)
 })
 
-test('decoding any encoded record returns the same record', () => {
+test('encodeRecord and decodeRecord round-trip any record', () => {
   fc.assert(
     fc.property(record, (value) =>
       assert.deepEqual(decodeRecord(encodeRecord(value)), structuredClone(value)),
@@ -312,7 +312,7 @@ test('decoding any encoded record returns the same record', () => {
   )
 })
 
-test('hashes below a living base that are cut or too many are refused', () => {
+test('decodeRecord rejects truncated or excess ancestor hashes of a start block', () => {
   const [example] = fc.sample(
     record.filter(({ body: { kind } }) => kind === 'generation'),
     1,
@@ -325,7 +325,7 @@ test('hashes below a living base that are cut or too many are refused', () => {
   }
 })
 
-test('a newer schema and an unknown kind are refused by name, and random bytes as malformed', () => {
+test('decodeRecord has distinct Faults for a newer schema, an unknown kind and random bytes', () => {
   const code = (act: () => unknown): string => {
     try {
       act()

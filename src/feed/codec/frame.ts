@@ -31,9 +31,10 @@ import {
 import { create, fromBinary, toBinary } from './protobuf.ts'
 import { type Compressor, type Digests, openSection, packSection } from './section.ts'
 
-/** Limit of a part's data. It keeps a record below Kafka's default limit of 1 MB. */
+/** Maximum size of a part's data. It keeps a record below Kafka's default limit of 1 MB. */
 export const PART_BYTES_MAX = 900_000
 
+/** Encodes a frame as protobuf, compressing and hashing each section separately (docs/feed.md §2). */
 export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
   const { block, receipts, delta, before } = frame
   const encoded = receipts.map(encodeReceipt)
@@ -75,8 +76,10 @@ export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
 }
 
 /**
- * @param digests `covered` if the caller has already checked the digest of `bytes`. Hashing the expanded
- * sections would take longer than the rest of the decoding.
+ * Decodes a frame and verifies its section digests, transaction hashes, code hashes and delta hash.
+ *
+ * @param digests `covered` skips the section digests, if the caller has already checked the digest of
+ *   `bytes`. Hashing the decompressed sections would take longer than the rest of the decoding.
  * @throws Fault wire/malformed, chain/*, compress/damaged
  */
 export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: Digests = 'check'): Frame {
@@ -254,7 +257,7 @@ function decodeBefore(bytes: Uint8Array, delta: Delta): ValuesBefore {
     slotValues: message.slotValues,
   }
   const problem = beforeProblem(before, delta)
-  if (problem !== undefined) throw malformed(`the values before the block are not well-formed: ${problem}`)
+  if (problem !== undefined) throw malformed(`the state values before the block are invalid: ${problem}`)
   return before
 }
 

@@ -1,2 +1,2 @@
-/** The only import of the protobuf runtime, apart from the generated types. */
+/** Re-exports the protobuf runtime. Apart from the generated code, no other module imports it. */
 export { create, fromBinary, toBinary } from '@bufbuild/protobuf'

@@ -1,7 +1,7 @@
 /**
- * Encodes and decodes records of the feed (proto/drover/feed/v1). Readers accept every schema up to their
- * newest, and refuse a newer schema or an unknown kind. A reader that skipped such a record would make other
- * decisions than the rest of its cluster.
+ * Encodes and decodes feed records (proto/drover/feed/v1). Readers accept every schema up to the newest that
+ * they support, and reject a newer schema or an unknown kind: a reader that skipped such a record would
+ * diverge from the rest of its cluster.
  */
 import { LEVELS } from '#chain/block/frame.ts'
 import { bigintFrom, bigintTo, fromHex, trimZeros } from '#lib/bytes.ts'
@@ -35,13 +35,16 @@ const KINDS: readonly string[] = RecordSchema.oneofs.flatMap(({ fields }) =>
   fields.map(({ localName }) => localName),
 )
 
-/** Limit of the parts of one frame. The largest legal block has a few MB, and a part has up to 900 KB. */
+/**
+ * Maximum number of parts in one frame. The largest valid block has a few MB, and a part holds up to 900 KB.
+ */
 const PARTS_MAX = 256
 /** BLOCKHASH reads this far back. */
 const HASHES_BELOW_MAX = 256
 
 type BodyMessage = RecordMessage['body']
 
+/** Encodes a feed record as a protobuf `Record` message (docs/feed.md §1). */
 export function encodeRecord(record: FeedRecord): Uint8Array {
   const { body, epoch, sequence, writtenAtMs = 0, ...envelope } = record
   const encoded = encodeBody(body)
@@ -58,7 +61,11 @@ export function encodeRecord(record: FeedRecord): Uint8Array {
   )
 }
 
-/** @throws Fault wire/newer-schema, wire/unknown-kind, wire/malformed */
+/**
+ * Decodes and validates a feed record.
+ *
+ * @throws Fault wire/newer-schema or wire/unknown-kind if this release is too old to read it; wire/malformed
+ */
 export function decodeRecord(bytes: Uint8Array): FeedRecord {
   const message = parse(bytes)
   const { schema } = message
@@ -85,7 +92,7 @@ function parse(bytes: Uint8Array): RecordMessage {
   try {
     return fromBinary(RecordSchema, bytes)
   } catch (cause) {
-    throw new Fault('wire/malformed', `a record of the feed is malformed: ${messageOf(cause)}`, {}, { cause })
+    throw new Fault('wire/malformed', `malformed feed record: ${messageOf(cause)}`, {}, { cause })
   }
 }
 
@@ -126,7 +133,7 @@ function decodeBody({ kind, body }: RecordMessage): RecordBody {
   if (!KINDS.includes(kind)) {
     throw new Fault(
       'wire/unknown-kind',
-      `a record has the kind "${kind}", which this release does not know: upgrade this process`,
+      `a record has the kind "${kind}", which this release does not support: upgrade this process`,
       { kind },
     )
   }
@@ -193,7 +200,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
       return {
         kind: 'maintenanceLease',
         ...{ lease, client: clientId, reason, others, override },
-        alarmAfterMs: number(alarmAfterMs, 'time of the alarm'),
+        alarmAfterMs: number(alarmAfterMs, 'alarm timeout'),
       }
     }
     case 'maintenanceRelease':
@@ -248,8 +255,7 @@ function encodeRebase({ after, base, baseHeader, living, client = '' }: Rebase):
 }
 
 function decodeRebase({ previousHead, base, baseHeader, startBlock, clientId }: RebaseMessage): Rebase {
-  if (startBlock === undefined)
-    throw malformed('a rebase does not say what a reader needs to know of its base')
+  if (startBlock === undefined) throw malformed('rebase has no start block data')
   return {
     ...{ kind: 'rebase', after: ref(previousHead, 'head before the gap'), base: ref(base, 'base') },
     ...{ baseHeader, living: decodeLiving(startBlock) },
@@ -300,7 +306,7 @@ function encodeHeadEvent(body: HeadEvent): object {
   }
 }
 
-/** A client without finality names neither block. */
+/** Encodes the safe and finalized heads. A client without finality reports neither. */
 function marksFields({ safe, finalized }: Pick<HeadEvent, 'safe' | 'finalized'>): object {
   return { ...(safe && { safe: refFields(safe) }), ...(finalized && { finalized: refFields(finalized) }) }
 }
@@ -335,7 +341,7 @@ function encodeBeat(body: Beat): object {
 const BEAT_FORKS_MAX = 64
 
 function decodeFork({ key, activation: at, value, unsupported, ...blob }: ForkMessage): ToldFork {
-  if (!FORK_KEY.test(key) || at === 0n) throw malformed('a beat names a fork that is none')
+  if (!FORK_KEY.test(key) || at === 0n) throw malformed('heartbeat contains an invalid fork')
   const { blobTarget: target, blobMax: max, blobBaseFeeUpdateFraction: baseFeeUpdateFraction } = blob
   return {
     key,

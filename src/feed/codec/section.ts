@@ -1,22 +1,26 @@
 /**
- * A section of a frame. Each section is compressed and hashed separately, so a reader expands only the
- * sections that it needs.
+ * Packs and unpacks the sections of a frame. Each section is compressed and hashed separately, so a reader
+ * decompresses only the sections that it needs.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes } from '#lib/bytes.ts'
 import { malformed } from './convert.ts'
 import type { Section } from './gen/drover/feed/v1/feed_pb.js'
 
-/** The part of the Compress port that this layer needs. It must not import the port itself. */
+/**
+ * The subset of the `Compress` interface that the codec needs. The codec must not import that interface
+ * itself.
+ */
 export interface Compressor {
   readonly codec: 'zstd' | 'stored'
   compress(raw: Uint8Array): Uint8Array
-  /** @throws where the bytes do not expand to exactly `rawLength` */
+  /** Decompresses `bytes`. @throws if the result is not exactly `rawLength` bytes long */
   expand(codec: 'zstd' | 'stored', bytes: Uint8Array, rawLength: number): Uint8Array
 }
 
 /**
- * Limit of an expanded section. It is far above the largest legal block, and small enough for any process.
+ * Maximum size of a decompressed section: far above the largest valid block, yet small enough for any
+ * process.
  */
 export const SECTION_BYTES_MAX = 64 * 1024 * 1024
 
@@ -35,7 +39,11 @@ export function packSection(raw: Uint8Array, compressor: Compressor): Omit<Secti
  */
 export type Digests = 'check' | 'covered'
 
-/** @throws Fault wire/malformed, and exceptions of the compressor */
+/**
+ * Decompresses a section and, if `digests` is `check`, verifies its digest.
+ *
+ * @throws Fault wire/malformed, and errors from the compressor
+ */
 export function openSection(
   section: Section | undefined,
   what: string,

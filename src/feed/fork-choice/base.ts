@@ -1,7 +1,7 @@
 /**
- * The block on which the first frame builds. A feed gets its base when it is created. A feed with a living
- * base gets a newer one after a gap that no client can fill. Positions and producers carry over, and neither
- * the head nor a mark goes back.
+ * The base block of a feed, which is the parent of its first frame. The base is set when the feed is created.
+ * An attached feed is rebased onto a newer block after a gap that no execution client can fill. Positions and
+ * producers carry over, and the head, safe and finalized blocks never move back.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { FeedEffect } from './effects.ts'
@@ -20,7 +20,7 @@ export function bornAt(
   { cluster, schema }: FeedRecord,
   { base, genesisHash, living, settings }: Generation,
 ): Born {
-  // Block 0 stands for an absent mark, because no client reports it as a mark.
+  // Block 0 represents "no safe or finalized block yet", because no client reports it as either.
   const none = { number: 0, hash: genesisHash }
   const state: FeedState = {
     cluster,
@@ -40,13 +40,19 @@ export function bornAt(
   return { state, tree: new BlockTree([base], []) }
 }
 
-/** A master that is behind its peers must take their frames. So only a master without serving peers may skip blocks. */
+/**
+ * Checks whether `producer` may skip blocks with a rebase. It may only if no peers are serving, because a
+ * master that is merely behind its peers must use their frames.
+ */
 export function mayRebase(state: FeedState, producer: string): boolean {
   if (state.dispute !== undefined) return false
   return state.livingFrom !== null && !othersServe(state, producer)
 }
 
-/** Several masters may write a rebase for one gap. After the first, the head is another one, and the rest are ignored. */
+/**
+ * Applies a rebase record. Several masters may write one for the same gap. The first one moves the head, so
+ * the rest are ignored.
+ */
 export function beginAgain({ state, tree }: Born, producer: string, rebase: Rebase): FeedEffect[] {
   const { after, base, living } = rebase
   if (!mayRebase(state, producer) || !sameBlock(after, state.head) || base.number <= state.highest) return []
@@ -67,16 +73,17 @@ export function beginAgain({ state, tree }: Born, producer: string, rebase: Reba
 
 type Marks = Pick<FeedState, 'safe' | 'finalized'>
 
-/** The client's marks, or the previous marks if those are higher. */
+/** Returns the client's safe and finalized heads, or the previous ones if those are higher. */
 function marksAt(base: BlockRef, living: LivingBase | undefined, before: Marks): Marks {
-  // The client may have moved on while its master read the marks. The base is below them, so it has them too.
+  // The client may have advanced while its master read the safe and finalized heads. The base is then below
+  // them, so it is safe or finalized too.
   const upToBase = (mark: BlockRef): BlockRef => (mark.number < base.number ? mark : base)
   const finalized = higher(before.finalized, upToBase(living?.finalized ?? before.finalized))
   const safe = higher(before.safe, upToBase(living?.safe ?? before.safe))
   return { safe: higher(finalized, safe), finalized }
 }
 
-/** Returns `a` if the numbers are equal. */
+/** Returns the higher block, or `a` if the numbers are equal. */
 function higher(a: BlockRef, b: BlockRef): BlockRef {
   return b.number > a.number ? b : a
 }

@@ -1,10 +1,10 @@
-/** The effects that a reader of the feed must carry out after a record, in this order. */
+/** The output of fork choice: effects that a feed reader must execute, in order, after each record. */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
 import type { Hex } from '#lib/bytes.ts'
 import type { Generation, Rebase } from '#feed/records/records.ts'
 
-/** The identity of a whole frame, without its content. */
+/** The identity of a complete frame, without its content. */
 export interface WholeFrame {
   readonly block: BlockRef
   readonly parent: BlockHash
@@ -22,27 +22,30 @@ export type FeedEffect =
   /** Drop the kept parts of a producer. */
   | { readonly kind: 'partsDropped'; readonly producer: string }
   /**
-   * The kept parts of the producer form this frame, the first whole frame of its block. Store the frame
-   * beside the chain and drop the parts.
+   * The producer's kept parts form the first complete frame of a block. Store the frame in the side-chain
+   * store and drop the parts.
    */
   | { readonly kind: 'frameWhole'; readonly frame: WholeFrame }
   /**
    * The cluster's head moved. Undo blocks newest first, then apply blocks oldest first. All frames to apply
-   * are whole.
+   * are complete.
    */
   | {
       readonly kind: 'headMoved'
       readonly from: BlockRef
       readonly to: BlockRef
       readonly by: string
-      /** The newest block that both branches have. */
+      /** The common ancestor of both branches. */
       readonly join: BlockRef
       readonly undo: readonly BlockRef[]
       readonly apply: readonly BlockRef[]
       /** After a fence: the undone frames from this number on are void. `apply` may have the same blocks, with new frames. */
       readonly voidFrom?: number
     }
-  /** The frames of `blocks` are void: all beside the chain, and the chain's from number `from` on. The head stays. */
+  /**
+   * The frames of `blocks` are void: all non-canonical ones, and the canonical ones from number `from` on.
+   * The head does not move.
+   */
   | {
       readonly kind: 'fenced'
       readonly master: string
@@ -51,11 +54,11 @@ export type FeedEffect =
     }
   /** The safe or finalized block changed. */
   | { readonly kind: 'marksMoved'; readonly safe: BlockRef; readonly finalized: BlockRef }
-  /** These frames beside the chain can no longer become canonical. */
+  /** These non-canonical frames can no longer become canonical. */
   | { readonly kind: 'sideDropped'; readonly blocks: readonly BlockRef[] }
   /**
-   * The feed goes on at a newer base after a gap. All blocks, frames and parts so far are void, and all that is known
-   * of the state is old.
+   * The feed continues at a newer base after a gap. All earlier blocks, frames and parts are void, and all
+   * local state is stale.
    */
   | { readonly kind: 'rebased'; readonly rebase: Rebase }
   /** An operator should look at this. */
@@ -72,9 +75,9 @@ export type Alarm =
       readonly finalized: BlockRef
     }
   | ({ readonly code: 'dispute' } & Dispute)
-  /** There are too many producers, so the one that was silent for longest is forgotten. */
+  /** There are too many producers, so the one that has been silent longest was evicted. */
   | { readonly code: 'producerForgotten'; readonly producer: string }
-  /** The ancestors of a head are older than the kept blocks. */
+  /** The ancestors of a head are older than the retained blocks. */
   | { readonly code: 'ancestorNotKept'; readonly producer: string; readonly head: BlockRef }
 
 /** Two masters derived different deltas for one block. One of the masters or its client is wrong. */
@@ -82,7 +85,7 @@ export interface Dispute {
   readonly producer: string
   readonly block: BlockRef
   readonly level: Level
-  /** The producer of the first whole frame, which counts. */
+  /** The producer of the first complete frame, which is the accepted one. */
   readonly against: string
   readonly levelAgainst: Level
 }

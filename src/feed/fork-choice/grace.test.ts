@@ -5,7 +5,7 @@ import { GRACE_MS_MIN, ReadBackTimes } from './grace.ts'
 
 const blockTime = fc.option(fc.integer({ min: 1, max: 12_000 }), { nil: undefined })
 
-test('a grace is twice the read-back time, but at least the minimum and at most half a block time', () => {
+test('graceMs is twice the read-back time, clamped between the minimum and half a block time', () => {
   fc.assert(
     fc.property(
       fc.array(fc.integer({ min: 0, max: 30_000 }), { maxLength: 90 }),
@@ -25,7 +25,7 @@ test('a grace is twice the read-back time, but at least the minimum and at most 
   )
 })
 
-test('one slow append among hundreds does not count, and old appends are forgotten', () => {
+test('ReadBackTimes ignores one slow append among hundreds and evicts old samples', () => {
   const readBack = new ReadBackTimes()
   readBack.add(20_000)
   for (let i = 0; i < 200; i++) readBack.add(10)

@@ -1,19 +1,23 @@
 /**
- * The grace of publishing once: how long a master waits for each master ranked before it. The grace follows
- * from the master's own read-back times.
+ * The publishing grace period: how long a master waits for each master ranked before it. It is derived from
+ * the master's own read-back times (docs/fork-choice.md).
  */
 
-/** The shortest grace. It also applies before the first read-back. */
+/** The minimum grace period. It also applies before the first read-back. */
 export const GRACE_MS_MIN = 50
 /**
- * The longest grace, in block times. It limits the delay after a leader's death, and masters do not wait for
- * a slower leader.
+ * The maximum grace period, in block times. It bounds the delay after a leader fails, and masters do not wait
+ * for a leader that is slower.
  */
 const BLOCK_TIMES_MAX = 0.5
-/** Number of the newest appends whose read-back times count. */
+/** Number of recent appends whose read-back times are sampled. */
 const SAMPLES_MAX = 256
 const PERCENTILE = 0.99
 
+/**
+ * Tracks how long recent appends took to be read back from the feed, and derives the grace period from their
+ * p99.
+ */
 export class ReadBackTimes {
   readonly #newestMs: number[] = []
   #p99Ms = 0
@@ -25,12 +29,14 @@ export class ReadBackTimes {
     const ascending = this.#newestMs.toSorted((a, b) => a - b)
     this.#p99Ms = ascending[Math.ceil(PERCENTILE * ascending.length) - 1] ?? 0
   }
-  /** 0 before the first read-back. */
+  /** Returns the p99 read-back time, or 0 before the first read-back. */
   p99Ms(): number {
     return this.#p99Ms
   }
   /**
-   * The grace g of architecture §4.
+   * Returns the grace period g of docs/fork-choice.md: twice the p99, capped at half a block time, and at
+   * least `GRACE_MS_MIN`.
+   *
    * @param blockTimeMs undefined while the block time is unknown
    */
   graceMs(blockTimeMs: number | undefined): number {

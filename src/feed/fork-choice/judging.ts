@@ -1,7 +1,9 @@
 /**
- * Decides whether a producer's newest head event moves the cluster's head (architecture §4). The result
- * depends only on the records and their order, so every reader decides the same. Numbers in comments refer to
- * the rules there.
+ * The fork choice rule: decides whether a producer's latest head event moves the cluster's head. The result
+ * depends only on the records and their order, so every reader reaches the same decision.
+ *
+ * Numbers in comments refer to the rules in docs/fork-choice.md, where H is the cluster's head, F the floor
+ * and X the event's head.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { Alarm, FeedEffect } from './effects.ts'
@@ -10,16 +12,16 @@ import { type BlockTree, keptAbove, KEPT_BLOCKS, type Joined } from './tree.ts'
 import { unagreed } from './disputes/agreement.ts'
 
 /**
- * The leader is gone when another master has sent this many beats since the leader's last record. Counting
- * beats makes the decision independent of clocks.
+ * The leader counts as down once another master has sent this many heartbeats since the leader's last record.
+ * Counting heartbeats makes the decision independent of clocks.
  */
 export const GONE_AFTER_BEATS = 3
 /** Rule 4d: a branch this far above the highest head so far wins, from any producer. */
 const CLEARLY_AHEAD = 2
 
 /**
- * Judges an event. Returns undefined while frames between the event's head and the canonical chain are
- * missing or lack votes, and during a dispute; the event then stays parked.
+ * Evaluates a head event and returns its effects. Returns undefined during a dispute, and while frames
+ * between the event's head and the canonical chain are missing or lack votes; the event then stays parked.
  */
 export function judge(
   state: FeedState,
@@ -28,7 +30,8 @@ export function judge(
   event: KeptEvent,
 ): FeedEffect[] | undefined {
   if (state.dispute !== undefined) return undefined
-  // Below a living base there are no frames to tell an ancestor of H from another branch. It counts as an ancestor.
+  // Below the start block there are no frames to distinguish an ancestor of H from another branch, so the
+  // block counts as an ancestor.
   if (event.head.number < (state.livingFrom ?? 0)) return [] // 2
   const path = tree.pathDown(event.head, state.voidFrom)
   if (path.kind === 'broken') {
@@ -42,18 +45,18 @@ export function judge(
   if (path.at.number < state.floor.number && path.blocks.length > 0) return alarm(conflict(state, id, event)) // 1
   const lackingVotes = unagreed(state)
   if (path.blocks.some(({ hash }) => lackingVotes.has(hash))) return undefined
-  // The head does not step back after a fence, and no void block becomes final.
+  // After a fence the head never moves back, and no void block is finalized.
   if (state.voidFrom !== undefined && event.head.number < state.head.number) return []
   const effects: FeedEffect[] = []
   if (path.blocks.length > 0 ? wins(state, tree, id, event, path) : isSetBack(state, id, event))
     effects.push(move(state, tree, id, event, path))
-  effects.push(...marks(state, tree, event)) // without a move, too
+  effects.push(...marks(state, tree, event)) // even if the head did not move
   return effects
 }
 
 /**
- * True where there is no leader, the leader's phase is not `serving`, or another master sent three beats
- * since the leader's last record.
+ * Checks whether the leader is down: there is none, its phase is not `serving`, or another master has sent
+ * three heartbeats since its last record.
  */
 export function isGone({ leader: id, producers }: FeedState): boolean {
   const leader = id === undefined ? undefined : producers.get(id)
@@ -77,8 +80,8 @@ function alarm(what: Alarm): FeedEffect[] {
 }
 
 /**
- * 2: a user has set the leader's client back to an ancestor of H, as only clients for development allow it. The
- * children of that block must still be kept, or the head could never leave it.
+ * Rule 2: a user has rewound the leader's client to an ancestor of H, which only dev nodes allow. That
+ * block's children must still be retained, or the head could never leave it.
  */
 function isSetBack(state: FeedState, id: string, { head }: KeptEvent): boolean {
   if (!state.goesBack || id !== state.leader) return false
@@ -97,7 +100,7 @@ function wins(state: FeedState, tree: BlockTree, id: string, event: KeptEvent, p
   )
 }
 
-/** 4a: the event's finalized block is above F and not on H's chain, and X descends from it. */
+/** Rule 4a: the event's finalized block is above F and not on H's chain, and X descends from it. */
 function finalizesAnother(
   state: FeedState,
   tree: BlockTree,
@@ -131,8 +134,8 @@ function move(state: FeedState, tree: BlockTree, id: string, event: KeptEvent, p
 
 function marks(state: FeedState, tree: BlockTree, event: KeptEvent): FeedEffect[] {
   const { safe, finalized } = state
-  // A client is trusted with blocks below the base, of which the feed has no frames. Marks are below the floor
-  // only while it is the base.
+  // Clients are trusted for blocks below the base, for which the feed has no frames. The safe and finalized
+  // heads are below the floor only while the floor is the base.
   const onChain = (ref: BlockRef | undefined): ref is BlockRef =>
     ref !== undefined &&
     (ref.number < state.floor.number || (tree.isCanonical(ref) && ref.number <= state.head.number))
@@ -140,18 +143,18 @@ function marks(state: FeedState, tree: BlockTree, event: KeptEvent): FeedEffect[
     state.finalized = event.finalized
     if (state.finalized.number > state.floor.number) state.floor = state.finalized
   }
-  // The safe block was on the chain when the tree forgot it, and no move reaches that deep.
+  // The safe block was canonical when the tree pruned it, and no reorg reaches that deep.
   const isSafeTooDeep = safe.number <= state.head.number && tree.hasForgotten(safe.number)
   if (!isSafeTooDeep && !onChain(safe)) state.safe = onChain(event.safe) ? event.safe : state.finalized
   // The safe block only moves up. A restarted client may report a lower one, but readers have already seen
-  // the higher one (P3).
+  // the higher one (P3 in docs/promises.md).
   else if (onChain(event.safe) && event.safe.number > state.safe.number) state.safe = event.safe
   if (state.safe.number < state.finalized.number) state.safe = state.finalized
   if (sameBlock(safe, state.safe) && sameBlock(finalized, state.finalized)) return []
   return [{ kind: 'marksMoved', safe: state.safe, finalized: state.finalized }]
 }
 
-/** Producers whose newest event has not been judged yet, in the order of the events. */
+/** Returns the producers whose latest event has not been evaluated yet, in feed order. */
 export function parked(state: FeedState): [string, NonNullable<ProducerState['event']>][] {
   return [...state.producers]
     .flatMap(([id, { event }]): [string, NonNullable<ProducerState['event']>][] =>

@@ -42,7 +42,7 @@ const kinds = (effects: readonly LeaseEffect[]): string[] => effects.map(({ kind
 const whyOf = ([effect]: readonly LeaseEffect[]): string | undefined =>
   effect?.kind === 'refused' ? effect.why : undefined
 
-test('one client stalls while another serves; the next may stall when the first serves again', () => {
+test('Leases grants one client at a time, and the next once the first serves again', () => {
   const { beat, ask, leases } = feed()
   for (const master of ['m1', 'm2']) beat(master, 'serving')
   beat('m1', 'maintaining')
@@ -57,21 +57,24 @@ test('one client stalls while another serves; the next may stall when the first 
   assert.deepEqual(kinds(ask('m2', 3n)), ['granted'])
 })
 
-test('a lease is refused if the other clients are behind, silent or not serving, and they are named', () => {
+test('Leases rejects a request and names the clients that are behind, silent or not serving', () => {
   const { beat, ask, grow } = feed()
-  assert.equal(whyOf(ask('m1', 1n)), 'no other client is there: 1 must serve during the maintenance')
+  assert.equal(
+    whyOf(ask('m1', 1n)),
+    'no other client is available: 1 must keep serving during the maintenance',
+  )
   beat('m1', 'serving')
   beat('m2', 'syncing')
-  assert.equal(whyOf(ask('m1', 2n)), 'm2 is syncing: try after that')
+  assert.equal(whyOf(ask('m1', 2n)), 'm2 is syncing: try again later')
   grow(20)
   beat('m2', 'serving', { head: 6 })
-  assert.equal(whyOf(ask('m1', 3n)), 'm2 is 14 blocks behind: try after that')
+  assert.equal(whyOf(ask('m1', 3n)), 'm2 is 14 blocks behind: try again later')
   beat('m2', 'serving')
   for (let i = 0; i < 3; i++) beat('m1', 'serving')
-  assert.equal(whyOf(ask('m1', 4n)), 'm2 is silent: try after that')
+  assert.equal(whyOf(ask('m1', 4n)), 'm2 is silent: try again later')
 })
 
-test('masters of one client stall together', () => {
+test('Leases counts masters that share a client as one', () => {
   const { beat, ask } = feed()
   for (const master of ['m1', 'm2']) beat(master, 'serving', { client: 'shared' })
   assert.match(whyOf(ask('m1', 1n, { client: 'shared' })) ?? '', /no other client/)
@@ -80,7 +83,7 @@ test('masters of one client stall together', () => {
   assert.match(whyOf(ask('m3', 3n)) ?? '', /^m1 is under maintenance/)
 })
 
-test('an operator can grant a refused lease and end an abandoned one', () => {
+test('an operator can override a rejection and release an abandoned lease', () => {
   const { beat, ask, release, leases } = feed()
   beat('m1', 'serving')
   assert.deepEqual(kinds(ask('m1', 1n, { override: true })), ['granted', 'alone'])
@@ -90,7 +93,7 @@ test('an operator can grant a refused lease and end an abandoned one', () => {
   assert.deepEqual(release('m2', 1n), [])
 })
 
-test('losing the only other client raises one alarm, and one more after the client returned', () => {
+test('Leases raises one alarm each time the only other client is lost', () => {
   const { beat, ask } = feed()
   for (const master of ['m1', 'm2']) beat(master, 'serving')
   ask('m1', 1n)
@@ -98,10 +101,10 @@ test('losing the only other client raises one alarm, and one more after the clie
   assert.deepEqual(kinds(beat('m2', 'syncing')), [])
   assert.deepEqual(kinds(beat('m2', 'serving')), [])
   for (let i = 0; i < 2; i++) assert.deepEqual(kinds(beat('m1', 'maintaining')), [])
-  assert.deepEqual(kinds(beat('m1', 'maintaining')), ['alone'], 'three beats since it was heard')
+  assert.deepEqual(kinds(beat('m1', 'maintaining')), ['alone'], 'three heartbeats since its last record')
 })
 
-test('a record that was appended twice is one lease', () => {
+test('Leases treats a record that was appended twice as one lease', () => {
   const { beat, ask, release } = feed()
   for (const master of ['m1', 'm2']) beat(master, 'serving')
   ask('m1', 1n)
@@ -114,7 +117,7 @@ test('a record that was appended twice is one lease', () => {
  * The guarantee under any behaviour of masters: at most one client stalls, and another one serves when it
  * begins.
  */
-test('without an override, never two clients stall at once, and never the last one', () => {
+test('without an override, Leases never lets two clients stall at once, nor the last one', () => {
   const masters = ['m1', 'm2', 'm3', 'm4']
   const client = (master: string): string => (master === 'm4' ? 'c3' : `c${master.slice(1)}`)
   const step = fc.record({

@@ -1,20 +1,21 @@
 /**
- * Maintenance leases (architecture P6, §4) decide which execution client may stall. A master requests a lease
- * with a record. Every reader of the feed derives the same decision at that record, without clocks or
- * messages between masters. Leases count clients, not masters: all masters of one client stall together. A
- * lease is granted if no other lease is open and enough other clients serve at the head. It ends by its
- * release, by the holder's next `serving` beat (also after a restart), or by an operator's command. It never
- * ends because time passes.
+ * Maintenance leases decide which execution client may stall (docs/fork-choice.md; P6 in docs/promises.md).
+ *
+ * A master requests a lease with a feed record, and every reader derives the same decision at that record,
+ * without clocks or messages between masters. Leases count clients, not masters, because all masters of one
+ * client stall together. A lease is granted if no other lease is open and enough other clients are serving at
+ * the head. It ends with its release, with the holder's next `serving` heartbeat (even after a restart), or
+ * by an operator's command. It never expires.
  */
 import type { FeedRecord, MaintenanceLease, Phase } from '#feed/records/records.ts'
 import { GONE_AFTER_BEATS } from './judging.ts'
 
 /**
- * A client more than this many blocks behind the highest head does not count as serving. At short block
- * times, a beat may be this old.
+ * A client more than this many blocks behind the highest head does not count as serving. With short block
+ * times, a heartbeat may be this old.
  */
 const BEHIND_MAX = 3
-/** Limit of remembered masters, and of remembered decisions on leases. The oldest are forgotten first. */
+/** Maximum number of tracked masters, and of remembered lease decisions. The oldest are evicted first. */
 const KEPT_MAX = 64
 
 export interface OpenLease {
@@ -53,6 +54,9 @@ export interface LeasesState {
   readonly judged: readonly bigint[]
 }
 
+/**
+ * Tracks the masters and open maintenance leases of a feed, and decides each lease request deterministically.
+ */
 export class Leases {
   readonly #masters = new Map<string, Master>()
   readonly #open = new Map<bigint, OpenLease>()
@@ -78,7 +82,8 @@ export class Leases {
   }
 
   /**
-   * Processes a record of a master's newest life.
+   * Processes a record from a master's current incarnation.
+   *
    * @param highest number of the cluster's head
    */
   take(position: number, record: FeedRecord, highest: number): LeaseEffect[] {
@@ -106,7 +111,9 @@ export class Leases {
     return [...this.#open.values()]
   }
 
-  /** For each master, the reason why its client does not serve at the head; undefined where it does. */
+  /**
+   * Returns, for each master, why its client is not serving at the head. `why` is undefined if it is serving.
+   */
   standing(
     highest: number,
   ): { readonly master: string; readonly client: string; readonly why: string | undefined }[] {
@@ -117,7 +124,7 @@ export class Leases {
     }))
   }
 
-  /** The reason why the client of `holder` may not stall now; undefined where it may. */
+  /** Returns the reason why the client of `holder` may not stall now, or undefined if it may. */
   whyNot(holder: string, client: string, others: number, highest: number): string | undefined {
     const [open] = this.open()
     if (open !== undefined)
@@ -127,8 +134,8 @@ export class Leases {
       .filter((one) => one.master !== holder && one.client !== client && one.why !== undefined)
       .map(({ master, why }) => `${master} ${why}`)
     return absent.length === 0
-      ? `no other client is there: ${others} must serve during the maintenance`
-      : `${absent.join('; ')}: try after that`
+      ? `no other client is available: ${others} must keep serving during the maintenance`
+      : `${absent.join('; ')}: try again later`
   }
 
   #effectsOf(position: number, { producer, body }: FeedRecord, highest: number): LeaseEffect[] {
@@ -154,7 +161,7 @@ export class Leases {
 
   #judge(position: number, holder: string, asked: MaintenanceLease, highest: number): LeaseEffect[] {
     const { lease: id, client, reason, others, alarmAfterMs, override } = asked
-    // A master repeats an append of unknown outcome. The first record counts.
+    // A master retries an append whose outcome is unknown. Only the first record counts.
     if (this.#judged.includes(id)) return []
     this.#judged.push(id)
     if (this.#judged.length > KEPT_MAX) this.#judged.shift()
@@ -165,7 +172,7 @@ export class Leases {
     return [{ kind: 'granted', lease }]
   }
 
-  /** Clients that serve at the head and are not under maintenance. */
+  /** Returns the other clients that are serving at the head and are not under maintenance. */
   #servingBeside(client: string, highest: number): Set<string> {
     const stalled = new Set([client, ...this.open().map((lease) => lease.client)])
     const serving = [...this.#masters].filter(
@@ -177,12 +184,12 @@ export class Leases {
   #whyNotServing(id: string, master: Master, highest: number): string | undefined {
     if (this.#isSilent(id, master)) return 'is silent'
     if (master.phase !== 'serving')
-      return master.phase === undefined ? 'has sent no beat yet' : `is ${master.phase}`
+      return master.phase === undefined ? 'has sent no heartbeat yet' : `is ${master.phase}`
     const behind = highest - master.head
     return behind > BEHIND_MAX ? `is ${behind} blocks behind` : undefined
   }
 
-  /** True where another master has sent three beats since this master's newest record. */
+  /** Checks whether another master has sent three heartbeats since this master's latest record. */
   #isSilent(id: string, { lastPosition }: Master): boolean {
     return [...this.#masters].some(
       ([other, { lastBeats }]) =>

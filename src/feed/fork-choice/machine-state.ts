@@ -1,7 +1,7 @@
 /**
- * Encodes the state of the feed machine, which is stored with every block and contained in snapshots. The
- * bytes are versioned and deterministic. They are small, because they contain no frames, and the canonical
- * chain comes from the store.
+ * The state of the fork choice machine and its encoding, which is stored with every block and included in
+ * snapshots. The bytes are versioned and deterministic. They are small, because they contain no frames and
+ * the canonical chain comes from the store.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
@@ -13,28 +13,28 @@ import type { SideBlock } from './tree.ts'
 
 const VERSION = 1
 
-/** The fields of a head event that judging needs. */
+/** The fields of a head event that fork choice needs. */
 export type KeptEvent = Omit<HeadEvent, 'kind' | 'checked' | 'client'>
 
 export interface ProducerState {
   epoch: number
   incarnation: bigint
-  /** True after a record of another incarnation of this epoch was reported. */
+  /** True once a record from another incarnation of this epoch has been reported. */
   twinReported: boolean
   /** Position of its newest record. */
   lastPosition: number
-  /** Positions of its newest three beats, ascending. They decide whether other masters are gone. */
+  /** Positions of its last three heartbeats, ascending. They determine whether other masters are down. */
   lastBeats: number[]
-  /** The phase in its newest beat. */
+  /** The phase in its latest heartbeat. */
   phase: Phase | undefined
   /** Its newest head event, with the position of its record. */
   event: { readonly position: number; readonly event: KeptEvent; judged: boolean } | undefined
   unfinished: (Omit<FramePart, 'kind' | 'index' | 'bytes'> & { received: number }) | undefined
-  /** Its newest rebase, where masters must agree. It is a vote while `after` is the head. */
+  /** Its latest rebase, on a feed whose masters must agree. It counts as a vote while `after` is the head. */
   proposal?: { readonly after: BlockHash; readonly base: BlockHash; readonly client: string }
 }
 
-/** The delta hash in the first whole frame of a block, with its producer and level. */
+/** The delta hash in a block's first complete frame, with its producer and level. */
 export interface FirstWord {
   readonly hash: BlockHash
   readonly producer: string
@@ -46,15 +46,15 @@ export interface FirstWord {
 
 export interface FeedState {
   readonly cluster: string
-  /** Number of the living base. Null where the feed began at a genesis. */
+  /** Number of an attached feed's start block. Null if the feed began at a genesis. */
   livingFrom: number | null
-  /** As in the settings of the feed. */
+  /** True if the head may be rewound, as configured in the feed's settings. */
   goesBack: boolean
   readonly agree: number
   /** The highest schema of all records. Masters write it. */
   schema: number
   head: BlockRef
-  /** The marks of the clients. They may be below the base of the feed. */
+  /** The safe and finalized heads reported by the clients. They may be below the base of the feed. */
   safe: BlockRef
   finalized: BlockRef
   /** No block up to this one is ever undone: the base, then finalized blocks. */
@@ -64,17 +64,16 @@ export interface FeedState {
   highest: number
   readonly producers: Map<string, ProducerState>
   /**
-   * The delta hashes of the newest whole frames, oldest first, for comparison with the reports of other
-   * masters.
+   * The delta hashes of the latest complete frames, oldest first, for comparison with other masters' reports.
    */
   firstWords: FirstWord[]
-  /** While it is set, no frame is taken and no head event is judged. */
+  /** While this is set, no frame is accepted and no head event is evaluated. */
   dispute: Dispute | undefined
-  /** Oldest first. */
+  /** The fenced masters, oldest first. */
   fenced: readonly Omit<Fence, 'kind'>[]
-  /** The chain's frames from this number on are void, and wait for new ones. */
+  /** Canonical frames from this number on are void and await replacement. */
   voidFrom: number | undefined
-  /** Rises whenever a block may get another frame than it had. */
+  /** Incremented whenever a block's frame may be replaced. */
   revision: number
 }
 
@@ -113,7 +112,11 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
   return utf8(JSON.stringify({ ...marks, ...trust, producers, firstWords, side }))
 }
 
-/** @throws Fault feed/machine-state */
+/**
+ * Decodes the result of `encodeState`, filling in defaults for fields that earlier releases did not store.
+ *
+ * @throws Fault feed/machine-state if the bytes are invalid or have another version
+ */
 export function decodeState(bytes: Uint8Array): StoredState {
   try {
     const { version, producers, side, ...rest } = JSON.parse(fromUtf8(bytes))
@@ -142,7 +145,7 @@ export function decodeState(bytes: Uint8Array): StoredState {
   } catch (cause) {
     throw new Fault(
       'feed/machine-state',
-      `the stored state of the feed machine cannot be read: ${messageOf(cause)}. Remove the store and start again`,
+      `cannot decode the stored fork choice state: ${messageOf(cause)}. Remove the store and start again`,
       {},
       { cause },
     )

@@ -26,8 +26,8 @@ for (const file of globSync(`${import.meta.dirname}/testdata/*.txt`).toSorted())
 }
 
 /**
- * A machine that is restored at any position handles the other records like a machine that has read all
- * records.
+ * Asserts that a machine restored at any position handles the remaining records like one that has read them
+ * all.
  */
 function sameFromEverywhere(commands: readonly string[]): void {
   const { records, states } = run(commands)
@@ -113,7 +113,10 @@ const beat = fc
 const life = fc
   .tuple(producer, fc.integer({ min: 1, max: 3 }), fc.integer({ min: 1, max: 2 }))
   .map(([p, epoch, incarnation]) => `life ${p} ${epoch} ${incarnation}`)
-/** Rarely of the head that it names, and mostly beside a serving master: then it must not count. */
+/**
+ * A rebase that rarely matches the current head, and mostly has a serving peer. In those cases it must be
+ * ignored.
+ */
 const rebase = fc
   .tuple(producer, block, fc.constantFrom('7', '7 final=6', '8 safe=8 final=3'))
   .map(([p, after, base]) => `rebase ${p} after=${after} base=${base}`)
@@ -126,7 +129,9 @@ const anything = fc.oneof(
   { weight: 1, arbitrary: life },
   { weight: 1, arbitrary: fc.constantFrom('raise operator 1', 'raise operator 2', 'raise operator 3') },
 )
-/** From a genesis, or from a block of a living client, which may have named its marks. */
+/**
+ * Starts from a genesis, or from a block of a running node, which may have reported safe and finalized heads.
+ */
 const generation = fc.constantFrom(
   'generation m1',
   'generation m1 back',
@@ -136,7 +141,7 @@ const generation = fc.constantFrom(
   'generation m1 base=2 safe=2 final=1',
   'generation m1 base=2 final=2',
 )
-/** Random records, mixed with most of the tree's frames, so that most heads are whole. */
+/** Random records, mixed with most of the tree's frames, so that most heads have complete frames. */
 const plainHistories = fc
   .tuple(
     fc.array(fc.tuple(fc.nat(100), anything), { minLength: 10, maxLength: 40 }),
@@ -183,11 +188,11 @@ const distrustful = fc
   .map(([first, agree, steps]) => [`${first} agree=${agree}`, ...steps.flat()])
 const histories = fc.oneof(plainHistories, distrustful)
 
-test('a restored machine judges any history the same from every position', () => {
+test('restoreFeedMachine yields the same decisions from every position of any history', () => {
   fc.assert(fc.property(histories, sameFromEverywhere), { numRuns: 150 })
 })
 
-test('only whole frames are applied, finality never steps back, and the marks stay on the head’s chain', () => {
+test('FeedMachine applies only complete frames, never reverts finality, and keeps safe and finalized canonical', () => {
   fc.assert(
     fc.property(histories, (commands) => {
       const whole = new Set<string>()
@@ -210,7 +215,7 @@ test('only whole frames are applied, finality never steps back, and the marks st
   )
 })
 
-test('the machine decides like its slow twin, which goes through the whole history at each record', () => {
+test('FeedMachine agrees with the reference implementation on random histories', () => {
   fc.assert(
     fc.property(histories, (commands) => {
       const { records, states } = run(commands)
@@ -224,7 +229,7 @@ function withoutTop({ head: decided, safe, finalized, floor, leader }: ReturnTyp
   return { head: decided, safe, finalized, floor, leader }
 }
 
-test('a feed has the highest schema of its records, and the operator who raises it is no master', () => {
+test('FeedMachine tracks the highest schema and does not rank the operator who raises it', () => {
   const history = new History()
   const machine = createFeedMachine()
   const schemas = ['generation m1', 'raise operator 3', 'beat m1', 'raise operator 2'].map((command) => {
@@ -236,7 +241,7 @@ test('a feed has the highest schema of its records, and the operator who raises 
   assert.equal(machine.rank('operator'), undefined)
 })
 
-test('an operator is told why a fence would not help', () => {
+test('validateFence explains why a fence would not help', () => {
   const why = (master: string, from: number): string => {
     const machine = createFeedMachine()
     converse(['generation m1', 'chain m1 1 4', 'head m1 4 final=1', 'frame m2 3 2 delta=x'], machine)
@@ -248,7 +253,7 @@ test('an operator is told why a fence would not help', () => {
   assert.deepEqual([why('m1', 3), why('m2', 4)], ['it helps', 'it helps'])
 })
 
-test('the state that is stored with every block stays small', () => {
+test('the encoded machine state stays small', () => {
   const { states } = run([
     'generation m1',
     'chain m1 1 40',
@@ -260,7 +265,7 @@ test('the state that is stored with every block stays small', () => {
   assert.ok((states.at(-1)?.bytes.length ?? 0) < 12_000)
 })
 
-test('the safe block stays when finality stalls for longer than the machine remembers', () => {
+test('FeedMachine keeps the safe block when finality stalls beyond the retained chain', () => {
   const [history, machine] = [new History(), createFeedMachine()]
   const commands = ['generation', 'chain m1 1 5', 'head m1 5 safe=4 final=2']
   for (let to = 55; to < 65_700; to += 50) commands.push(`chain m1 ${to - 49} ${to}`, `head m1 ${to}`)
@@ -270,7 +275,7 @@ test('the safe block stays when finality stalls for longer than the machine reme
   assert.deepEqual([head.number, safe.number, finalized.number], [65_655, 4, 2])
 })
 
-test('a client for development takes the head back only as far as the feed can go on from', () => {
+test('a dev node rewinds the head only as far as the feed can resume from', () => {
   const headsAfter = (...commands: readonly string[]): number | undefined => {
     const [history, machine] = [new History(), createFeedMachine()]
     for (const command of ['generation m1 back', 'chain m1 1 1030', 'head m1 1030', ...commands])

@@ -1,8 +1,8 @@
 /**
- * Fork choice of the cluster. The machine takes the decoded records of the log in order and returns the
- * effects that the reader must carry out. It never reads the content of a frame. Its decisions depend only on
- * the records and their order. So all readers decide the same, also when they start from a stored state.
- * README.md describes the protocol on one page; architecture §4 is its specification.
+ * The cluster's fork choice, as a pure state machine. It consumes decoded feed records in order and returns
+ * the effects that the reader must execute; it never reads a frame's content. Its decisions depend only on
+ * the records and their order, so all readers agree, even those that start from a stored state.
+ * docs/fork-choice.md is the specification.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -19,13 +19,17 @@ import { countVotes, type Proposal, proposals } from './disputes/agreement.ts'
 import { disputed, forgetWords } from './disputes/disputes.ts'
 import { isFenced, takeFence, whyNotFence } from './disputes/fence.ts'
 
-/** A cluster has only a few masters. Above this limit, the id that was silent for longest is forgotten. */
+/**
+ * A cluster has only a few masters. Above this limit, the producer that has been silent longest is evicted.
+ */
 const PRODUCERS_MAX = 64
 
 /** What fork choice has decided. */
 export interface FeedHeads {
   readonly head: BlockRef
-  /** As clients named them; block 0 while no client has. They may be below the base of the feed. */
+  /**
+   * As reported by the clients, or block 0 until one reports them. They may be below the base of the feed.
+   */
   readonly safe: BlockRef
   readonly finalized: BlockRef
   /** No block up to this one is ever undone: the base of the feed, then the finalized block. */
@@ -38,7 +42,7 @@ export interface FeedMachine {
    * @throws Fault feed/foreign
    */
   step(position: number, record: FeedRecord): FeedEffect[]
-  /** Undefined until the generation record. */
+  /** Returns the current heads, or undefined before the generation record. */
   heads(): FeedHeads | undefined
   leader(): string | undefined
   /** The schema that masters write: the highest on the feed. Undefined until the generation record. */
@@ -48,44 +52,54 @@ export interface FeedMachine {
    * master.
    */
   rank(id: string): number | undefined
-  /** The master that publishes first, as this one sees it. Undefined until the feed has a master. */
+  /**
+   * The master that publishes first, from the viewpoint of master `id`. Undefined until the feed has a
+   * master.
+   */
   first(id: string): string | undefined
-  /** True where a rebase of this master would count now: the feed has a living base, and no other master serves. */
+  /**
+   * True if a rebase by this master would be accepted now: the feed is attached, and no other master is
+   * serving.
+   */
   mayRebase(id: string): boolean
-  /** The block in its newest head event, which need not be the cluster's head. */
+  /** The block in a master's latest head event, which need not be the cluster's head. */
   headOf(id: string): BlockRef | undefined
-  /** The position of its newest record that counted. Undefined once it is fenced or forgotten. */
+  /** The position of a master's latest accepted record. Undefined once the master is fenced or evicted. */
   positionOf(id: string): number | undefined
-  /** Its newest beat says `serving`. */
+  /** True if the master's latest heartbeat has the phase `serving`. */
   isServing(id: string): boolean
-  /** The number of the living base, which each rebase raises. Undefined on a feed that began at the genesis. */
+  /**
+   * The number of the start block, which each rebase raises. Undefined on a feed that began at the genesis.
+   */
   livingFrom(): number | undefined
-  /** True where the head may be set back to an ancestor. */
+  /** True if the head may be rewound to an ancestor. */
   goesBack(): boolean
-  /** Each block of the chain was derived by at least this many masters, on different clients. */
+  /** The minimum number of masters, on different clients, that have derived each canonical block. */
   agree(): number
-  /** New bases that lack votes. */
+  /** Proposed new bases that do not have enough votes yet. */
   proposals(): readonly Proposal[]
-  /** The dispute that stops the head. */
+  /** The dispute that is halting the head, if any. */
   dispute(): Dispute | undefined
-  /** After a fence: the chain's frames from this number on are void, and wait for new ones. */
+  /** After a fence: canonical frames from this number on are void and await replacement. */
   voidFrom(): number | undefined
-  /** Rises with each fence, and when its frames are replaced. */
+  /** A counter that increases with each fence, and again when the voided frames are replaced. */
   revision(): number
   isFenced(id: string): boolean
-  /** Why this fence would not do now what its operator expects; undefined where it would. */
+  /** Returns the reason why a fence would not have the intended effect now, or undefined if it would. */
   whyNotFence(fence: Fence): string | undefined
   /** Producers with an unfinished frame, and the number of parts received. */
   unfinished(): ReadonlyMap<string, number>
-  /** Whole frames beside the chain. */
+  /** The non-canonical blocks that have a complete frame. */
   side(): readonly SideBlock[]
-  /** The remembered part of the canonical chain, ascending, the head last. */
+  /** The retained part of the canonical chain, ascending, the head last. */
   canonical(): readonly BlockRef[]
-  /** The state as bytes. `restoreFeedMachine` rebuilds the machine from them and the canonical chain. */
+  /**
+   * Encodes the state. `restoreFeedMachine` rebuilds the machine from these bytes and the canonical chain.
+   */
   encode(): Uint8Array
 }
 
-/** A machine at the beginning of a feed. */
+/** Creates a machine for reading a feed from its beginning. The first record must be a generation record. */
 export function createFeedMachine(): FeedMachine {
   return machine(undefined)
 }
@@ -99,7 +113,7 @@ export function restoreFeedMachine(bytes: Uint8Array, canonical: readonly BlockR
   const { state, side } = decodeState(bytes)
   assert(
     canonical.at(-1)?.hash === state.head.hash,
-    'a machine is restored with the canonical chain of its state',
+    'the canonical chain must end at the head of the restored state',
   )
   const tree = new BlockTree(
     canonical.filter(({ number }) => number >= (state.livingFrom ?? 0)),
@@ -175,7 +189,7 @@ function adopt(record: FeedRecord): { born: Born; effect: FeedEffect } {
   if (body.kind !== 'generation') {
     throw new Fault(
       'feed/foreign',
-      `the first record of a feed must be a generation, but this one is a ${body.kind}: the log is no feed, or its beginning is lost`,
+      `the first record of a feed must be a generation, but this one is a ${body.kind}: the log is not a feed, or its beginning is lost`,
     )
   }
   return { born: bornAt(record, body), effect: { kind: 'adopted', cluster, generation: body } }
@@ -227,7 +241,8 @@ function shutOut(born: Born, fence: Fence): FeedEffect[] {
 }
 
 /**
- * The producer of a record. Undefined for a record of an older life or of a second process with the same id.
+ * Finds or adds the producer of a record. `producer` is undefined if the record is from an older epoch or
+ * from a second process with the same id.
  */
 function place(state: FeedState, record: FeedRecord): { producer?: ProducerState; effects: FeedEffect[] } {
   const { producer: id, epoch, incarnation } = record
@@ -244,7 +259,7 @@ function place(state: FeedState, record: FeedRecord): { producer?: ProducerState
   return { effects: [alarm({ code: 'duplicateId', producer: id, epoch })] }
 }
 
-/** Adds a new producer. Above the limit, the producer that was silent for longest is forgotten. */
+/** Adds a new producer. Above the limit, the producer that has been silent longest is evicted. */
 function welcome(
   state: FeedState,
   { producer: id, epoch, incarnation }: FeedRecord,
@@ -254,7 +269,7 @@ function welcome(
     const [silent] = [...state.producers]
       .filter(([each]) => each !== state.leader)
       .toSorted(([, a], [, b]) => a.lastPosition - b.lastPosition)
-    assert(silent !== undefined, 'there are more producers than the leader')
+    assert(silent !== undefined, 'a producer other than the leader must exist')
     state.producers.delete(silent[0])
     effects.push(...dropUnfinished(...silent), alarm({ code: 'producerForgotten', producer: silent[0] }))
   }
@@ -283,7 +298,7 @@ function judgeNewest(state: FeedState, tree: BlockTree, id: string, producer: Pr
   const effects = judge(state, tree, id, event.event)
   if (effects === undefined) return []
   event.judged = true
-  // An alarm is raised only when the event is first judged, not at each beat.
+  // An alarm is raised only when the event is first evaluated, not at each heartbeat.
   return again ? effects.filter(({ kind }) => kind !== 'alarm') : effects
 }
 

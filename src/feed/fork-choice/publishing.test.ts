@@ -7,8 +7,8 @@ import { hashOf, refNamed } from './testing/history.ts'
 import { Story } from './testing/publishing-story.ts'
 
 /**
- * Stories are written in testdata/publishing/*.txt: a title, commands (testing/publishing-story.ts), `----`,
- * and the actions of the master. UPDATE=1 records them.
+ * Scenarios are written in testdata/publishing/*.txt: a title, commands (testing/publishing-story.ts),
+ * `----`, and the master's actions. UPDATE=1 records them.
  */
 for (const file of globSync(`${import.meta.dirname}/testdata/publishing/*.txt`).toSorted()) {
   const [title = '', ...rest] = readFileSync(file, 'utf8').split('\n')
@@ -22,7 +22,7 @@ for (const file of globSync(`${import.meta.dirname}/testdata/publishing/*.txt`).
   })
 }
 
-test('a master that was suspended after reading the feed reads it again, at any rank', () => {
+test('PublishQueue catches up with the feed again after a suspension, at any rank', () => {
   for (const rank of [0, 1]) {
     const publishing = new Publishing()
     const standing = (nowMs: number): Situation => ({
@@ -34,15 +34,15 @@ test('a master that was suspended after reading the feed reads it again, at any 
       0,
     )
     // Suspended from the start: `next` was never called since the feed was opened.
-    assert.equal(kindAt(1_600), 'look')
+    assert.equal(kindAt(1_600), 'catchUp')
     publishing.looked(1_600)
-    assert.equal(kindAt(3_200), 'look')
+    assert.equal(kindAt(3_200), 'catchUp')
     publishing.looked(3_200)
     assert.equal(kindAt(4_600), 'append')
   }
 })
 
-test('a master publishes on a feed whose every read takes seconds', () => {
+test('PublishQueue still publishes if every read of the feed takes seconds', () => {
   const publishing = new Publishing()
   publishing.proven(
     { block: refNamed('1'), deltaHash: hashOf('d'), level: 'receipts', bytes: new Uint8Array() },
@@ -50,8 +50,8 @@ test('a master publishes on a feed whose every read takes seconds', () => {
   )
   const steps = [2_000, 4_000, 6_000].map((nowMs) => {
     const { kind } = publishing.next({ nowMs, rank: 0, graceMs: 50, openSinceMs: 0, needs: () => true })
-    if (kind === 'look') publishing.looked(nowMs)
+    if (kind === 'catchUp') publishing.looked(nowMs)
     return kind
   })
-  assert.deepEqual(steps, ['look', 'look', 'append'])
+  assert.deepEqual(steps, ['catchUp', 'catchUp', 'append'])
 })

@@ -1,10 +1,11 @@
 /**
- * Publishing once (architecture §4): the queue of one master's frames and head events, and the rules for when
- * to publish them. Every master proves every block. Rank 0 publishes at once, rank r after r graces. A master
- * skips a frame only after it has read back a whole frame of the same block with the same delta. So a master
- * that dies in the middle of a frame loses no block. Parents come before children and a head comes after its
- * frame, so the order of the queue is the order on the feed. Time, rank and the whole frames are arguments.
- * README.md has the rules on one page.
+ * A master's queue of frames and head events, and the rules that let masters publish each block only once
+ * (docs/fork-choice.md).
+ *
+ * Every master proves every block. Rank 0 publishes immediately, and rank r after r grace periods. A master
+ * skips a frame only after reading back a complete frame of the same block with the same delta, so no block
+ * is lost if a master dies mid-frame. The queue's order is the feed's order: parents precede children, and a
+ * head follows its frame. Time, rank and the set of complete frames are passed in as arguments.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
@@ -12,23 +13,26 @@ import { assert } from '#lib/assert.ts'
 import type { Hex } from '#lib/bytes.ts'
 import type { Checked, HeadEvent } from '#feed/records/records.ts'
 
-/** Limit of proven frames that are not on the feed yet. At the limit the master stops proving. */
+/** Maximum number of proven frames that are not on the feed yet. At the limit the master stops proving. */
 export const FRAMES_MAX = 64
-/** Limit of frames and head events together. */
+/** Maximum number of frames and head events together. */
 const ITEMS_MAX = 2 * FRAMES_MAX
-/** Limit of the frames' bytes in one append. An append has at least one frame. */
+/** Maximum size of the frames in one append. A larger frame is still appended, on its own. */
 export const APPEND_BYTES_MAX = 8 * 1024 * 1024
 /**
- * Limit of appended frames that are remembered until they are read back. A forgotten frame may be published
- * twice.
+ * Maximum number of appended frames that are tracked until they are read back. An evicted frame may be
+ * published twice.
  */
 const ANSWERED_MAX = 1_024
 /**
- * A master sends beats more often than this. After a longer pause between two decisions the process was
- * suspended, and its view of the feed is out of date.
+ * A master sends heartbeats more often than this. A longer pause between two decisions means that the process
+ * was suspended and its view of the feed is stale.
  */
 export const ASLEEP_MS = 1_500
-/** After this many reads in a row that each took so long, the feed is slow, and another read would be no newer. */
+/**
+ * After this many consecutive reads that each took `SUSPENDED_AFTER_MS`, the feed counts as slow: another
+ * read would be no fresher.
+ */
 const SLOW_LOOKS_MAX = 2
 
 type Named = Pick<Proven, 'block' | 'deltaHash'>
@@ -45,21 +49,21 @@ export type Item<F extends Proven> =
   | { readonly kind: 'frame'; readonly frame: F; readonly provenMs: number }
   | { readonly kind: 'head'; readonly event: HeadEvent }
 
-/** The master's situation at the moment of a decision. */
+/** The inputs to a publishing decision. */
 export interface Situation {
   readonly nowMs: number
   /**
-   * The master's rank for publishing. Undefined while the feed has no record of this master, because the
-   * others do not know it yet.
+   * The master's publishing rank. Undefined while the feed has no record from this master, because the other
+   * masters cannot take it into account yet.
    */
   readonly rank: number | undefined
   readonly graceMs: number
   /**
-   * When the current connection to the feed was opened. Time before this does not count as grace: no master
-   * could publish.
+   * When the current connection to the feed was opened. Earlier time does not count towards the grace period,
+   * because no master could publish.
    */
   readonly openSinceMs: number
-  /** See {@link WholeFrames.needs}. */
+  /** See {@link CompleteFrames.needs}. */
   readonly needs: (block: BlockRef, deltaHash: Hex) => boolean
 }
 
@@ -68,13 +72,17 @@ export type Next<F extends Proven> =
   /** Wait until this time. Infinity: wait until a record is read back. */
   | { readonly kind: 'wait'; readonly untilMs: number }
   /**
-   * The grace is over. Read the feed to its end, call `looked`, and call `next` again: this master must
-   * publish every frame that is still missing.
+   * The grace period is over. Read the feed to its end, call `caughtUp`, and call `next` again: this master
+   * must publish every frame that is still missing.
    */
-  | { readonly kind: 'look' }
+  | { readonly kind: 'catchUp' }
   /** Append these items together and in this order, then call `appended` or `lost`. */
   | { readonly kind: 'append'; readonly items: readonly Item<F>[] }
 
+/**
+ * Queues a master's proven frames and head events, and decides when to append them to the feed. It performs
+ * no I/O: the caller executes the action that `next` returns.
+ */
 export class Publishing<F extends Proven> {
   #items: Item<F>[] = []
   /** The number of items, from the first on, that are being appended. */
@@ -131,7 +139,7 @@ export class Publishing<F extends Proven> {
    * already has them.
    */
   settle({ needs }: Situation): number {
-    assert(this.#appending === 0, 'nothing is settled during an append')
+    assert(this.#appending === 0, 'frames must not be dropped during an append')
     const before = this.#items.length
     this.#items = this.#items.filter(
       (item) => item.kind === 'head' || needs(item.frame.block, item.frame.deltaHash),
@@ -140,9 +148,9 @@ export class Publishing<F extends Proven> {
     return before - this.#items.length
   }
 
-  /** Decides the next step. Call `settle` first. */
+  /** Decides the next action. Call `dropPublished` first. */
   next(standing: Situation): Next<F> {
-    assert(this.#appending === 0, 'one append at a time')
+    assert(this.#appending === 0, 'only one append may be in flight')
     const { nowMs, openSinceMs } = standing
     const isLate = nowMs - (this.#askedMs ?? openSinceMs) > ASLEEP_MS
     this.#slowLooks = isLate && this.#lookedMs === this.#askedMs ? this.#slowLooks + 1 : 0
@@ -194,16 +202,16 @@ export class Publishing<F extends Proven> {
     return frames >= FRAMES_MAX || this.#items.length >= ITEMS_MAX
   }
 
-  /** The step that must come before a frame may be published; undefined where the frame may go now. */
+  /** Returns the action that must precede publishing a frame, or undefined if it may be published now. */
   #hold(provenMs: number, { nowMs, rank, graceMs, openSinceMs }: Situation): Next<F> | undefined {
     if (rank === undefined) return { kind: 'wait', untilMs: Number.POSITIVE_INFINITY }
     const graceOverMs =
       rank === 0 ? Number.NEGATIVE_INFINITY : Math.max(provenMs, openSinceMs) + rank * graceMs
-    // A process that was suspended still believes its old rank, but other masters may have published the
-    // blocks since.
+    // A process that was suspended still has its old rank, but other masters may have published the blocks
+    // since.
     const dueMs = Math.max(graceOverMs, this.#wokeMs)
     if (nowMs < dueMs) return { kind: 'wait', untilMs: dueMs }
-    return this.#lookedMs < dueMs ? { kind: 'look' } : undefined
+    return this.#lookedMs < dueMs ? { kind: 'catchUp' } : undefined
   }
   #isFree(item: Item<F>): boolean {
     return this.#items.indexOf(item) >= this.#appending

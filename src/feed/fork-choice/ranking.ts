@@ -1,14 +1,14 @@
 /**
- * The order in which masters publish a block (architecture §4, "Publishing once"). It depends only on the
- * feed, so masters that have read the same records agree. If one master has read further than another, both
- * may publish; readers of the feed use the first frame.
+ * Ranks masters in the order in which they publish a block (docs/fork-choice.md). The ranking depends only on
+ * the feed, so masters that have read the same records agree. If one master has read further than another,
+ * both may publish; readers then use the first frame.
  */
 import type { FeedState, ProducerState } from './machine-state.ts'
 import { GONE_AFTER_BEATS, isGone } from './judging.ts'
 
 /**
- * The leader first, if not gone; then the masters that are not silent, `serving` before others, by id. `self`
- * always counts as not silent.
+ * Returns the masters in publishing order: the leader unless it is down, then the masters that are not
+ * silent, `serving` ones first and then by id. `self` never counts as silent.
  */
 export function ranking(state: FeedState, self: string): string[] {
   const leader = isGone(state) ? undefined : state.leader
@@ -22,7 +22,9 @@ export function ranking(state: FeedState, self: string): string[] {
   return leader === undefined ? others : [leader, ...others]
 }
 
-/** True where enough masters other than `self` serve to move the head. A silent master does not serve. */
+/**
+ * Checks whether enough masters other than `self` are serving to move the head. Silent masters do not count.
+ */
 export function othersServe(state: FeedState, self: string): boolean {
   const serving = [...state.producers].filter(
     ([id, producer]) => id !== self && producer.phase === 'serving' && !isSilent(state, id, producer),
@@ -30,7 +32,7 @@ export function othersServe(state: FeedState, self: string): boolean {
   return serving.length >= state.agree
 }
 
-/** True where another master has sent three beats since this master's newest record. */
+/** Checks whether another master has sent three heartbeats since this master's latest record. */
 function isSilent({ producers }: FeedState, id: string, { lastPosition }: ProducerState): boolean {
   return [...producers].some(
     ([other, { lastBeats }]) =>

@@ -1,40 +1,42 @@
 /**
- * All blocks with a whole frame: the remembered part of the canonical chain, and the side blocks above the
- * floor. The tree finds paths between blocks. It contains no rules of fork choice.
+ * The block tree of fork choice. It holds all blocks with a complete frame, namely the retained part of the
+ * canonical chain and the side blocks above the floor, and finds paths between them. It contains no fork
+ * choice rules.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 
-/**
- * Side frames are kept up to this far below the highest head. A deeper reorganisation needs a new generation.
- */
+/** Side frames are kept up to this far below the highest head. A deeper reorg needs a new generation. */
 export const KEPT_BLOCKS = 1_024
 /**
- * Limit of remembered canonical blocks while no block becomes final. A new safe or finalized block further
- * below the head is ignored.
+ * Maximum number of canonical blocks that are retained while finality is stalled. A new safe or finalized
+ * block further below the head is ignored.
  */
 const REMEMBERED_BLOCKS_MAX = 65_536
 
-/** Side frames are above this number. */
+/**
+ * Returns the block number above which side frames are kept: the floor, or `KEPT_BLOCKS` below the highest
+ * head if that is higher.
+ */
 export function keptAbove(floorNumber: number, highest: number): number {
   return Math.max(floorNumber, highest - KEPT_BLOCKS)
 }
 
-/** The lowest canonical block that is remembered. */
+/** Returns the number of the lowest canonical block that the tree retains. */
 export function rememberedFrom(floorNumber: number, highest: number): number {
   return Math.min(highest - KEPT_BLOCKS, Math.max(floorNumber, highest - REMEMBERED_BLOCKS_MAX))
 }
 
-/** A whole frame beside the chain. */
+/** A non-canonical block with a complete frame. */
 export interface SideBlock {
   readonly block: BlockRef
   readonly parent: BlockHash
 }
 
 export type Path =
-  /** `blocks` are beside the chain, newest first; `at` is on the chain. */
+  /** `blocks` are non-canonical, newest first; `at` is their canonical ancestor. */
   | { readonly kind: 'joined'; readonly at: BlockRef; readonly blocks: readonly BlockRef[] }
-  /** A block on the path has no whole frame, or is no longer remembered. */
+  /** A block on the path has no complete frame, or has been pruned. */
   | { readonly kind: 'broken'; readonly missing: BlockRef }
 
 export type Joined = Extract<Path, { kind: 'joined' }>
@@ -52,18 +54,22 @@ export class BlockTree {
     for (const block of side) this.#side.set(block.block.hash, block)
   }
 
-  /** @param voidFrom here and below: blocks of the chain from this number on count as missing */
+  /**
+   * Checks whether a block is canonical.
+   *
+   * @param voidFrom in this and the following methods, canonical blocks from this number on count as missing
+   */
   isCanonical({ number, hash }: BlockRef, voidFrom = Number.POSITIVE_INFINITY): boolean {
     return number < voidFrom && this.#canonical.get(number) === hash
   }
-  /** For a number at or below the head. */
+  /** Checks whether a canonical block has been pruned. `number` must be at or below the head. */
   hasForgotten(number: number): boolean {
     return !this.#canonical.has(number)
   }
   isWhole(block: BlockRef, voidFrom?: number): boolean {
     return this.#side.has(block.hash) || this.isCanonical(block, voidFrom)
   }
-  /** The remembered part of the chain, ascending, the head last. */
+  /** Returns the retained part of the canonical chain, ascending, the head last. */
   canonical(): BlockRef[] {
     return [...this.#canonical].map(([number, hash]) => ({ number, hash }))
   }
@@ -74,7 +80,7 @@ export class BlockTree {
     this.#side.set(block.block.hash, block)
   }
 
-  /** The path from a block down to the canonical chain. */
+  /** Finds the path from a block down to the canonical chain. */
   pathDown(block: BlockRef, voidFrom?: number): Path {
     const blocks: BlockRef[] = []
     let at = block
@@ -96,7 +102,7 @@ export class BlockTree {
     for (let number = head.number; number > join.number; number--) {
       const hash = this.#canonical.get(number)
       const parent = this.#canonical.get(number - 1)
-      assert(hash !== undefined && parent !== undefined, 'an undone block and its parent are remembered')
+      assert(hash !== undefined && parent !== undefined, 'an undone block and its parent must be in the tree')
       undone.push({ number, hash })
       if (number < voidFrom) this.#side.set(hash, { block: { number, hash }, parent })
       this.#canonical.delete(number)

@@ -3,7 +3,7 @@ import test from 'node:test'
 import { faultCode } from '#lib/fault.ts'
 import { isKafkaAddress, parseKafkaAddress, topicOf } from './address.ts'
 
-test('an address names the brokers, the cluster and optionally the generation', () => {
+test('parseKafkaAddress extracts the brokers, the cluster and the optional generation', () => {
   assert.deepEqual(parseKafkaAddress('kafka://k1:9092,[::1]:9093/mainnet'), {
     brokers: ['k1:9092', '[::1]:9093'],
     cluster: 'mainnet',
@@ -14,7 +14,7 @@ test('an address names the brokers, the cluster and optionally the generation', 
   assert.equal(isKafkaAddress('unix:/tmp/feed.sock'), false)
 })
 
-test('a malformed address is refused, and the error shows the right form', () => {
+test('parseKafkaAddress rejects a malformed address and shows the expected form', () => {
   for (const address of [
     'kafka://',
     'kafka://k1:9092',

@@ -1,6 +1,4 @@
-/**
- * The address of a feed on Kafka: `kafka://host:port,host:port/CLUSTER` names the brokers and the cluster.
- */
+/** Parses the address of a Kafka feed, `kafka://host:port,host:port/CLUSTER`, and derives its topic name. */
 import { Fault } from '#lib/fault.ts'
 
 export interface KafkaAddress {
@@ -12,8 +10,8 @@ export interface KafkaAddress {
 
 export interface KafkaSecurity {
   /**
-   * PEM of the authorities that sign the brokers' certificates. '': the system's authorities. Undefined: no
-   * TLS.
+   * PEM of the certificate authorities that sign the brokers' certificates. An empty string selects the
+   * system's authorities, and undefined disables TLS.
    */
   readonly tlsAuthorities: string | undefined
   readonly sasl: KafkaSasl | undefined
@@ -32,15 +30,20 @@ const PORT_MAX = 65_535
 /** Kafka's limit. */
 const TOPIC_CHARACTERS_MAX = 249
 
+/** Checks whether a feed address starts with `kafka://`. It does not validate the rest. */
 export function isKafkaAddress(address: string): boolean {
   return address.startsWith(SCHEME)
 }
 
-/** @throws Fault options/feed */
+/**
+ * Parses `kafka://HOST:PORT[,HOST:PORT…]/CLUSTER[?generation=N]`. The generation defaults to 1.
+ *
+ * @throws Fault options/feed if the address is malformed
+ */
 export function parseKafkaAddress(address: string): KafkaAddress {
   const [, brokers, cluster, generation] = FORM.exec(address) ?? []
   if (brokers === undefined || cluster === undefined)
-    throw wrong(address, 'it has the form kafka://HOST:PORT[,HOST:PORT…]/CLUSTER[?generation=N]')
+    throw wrong(address, 'expected kafka://HOST:PORT[,HOST:PORT…]/CLUSTER[?generation=N]')
   const list = brokers.split(',')
   for (const broker of list) {
     const port = Number(BROKER.exec(broker)?.[1] ?? 0)
@@ -50,8 +53,10 @@ export function parseKafkaAddress(address: string): KafkaAddress {
 }
 
 /**
- * The name contains cluster, chain and generation, so several feeds can share one broker.
- * @throws Fault options/feed
+ * Returns a feed's topic name, `drover.CLUSTER.CHAIN_ID.GENERATION`, which lets several feeds share one
+ * broker.
+ *
+ * @throws Fault options/feed if the name exceeds Kafka's length limit
  */
 export function topicOf({ cluster, generation }: KafkaAddress, chainId: bigint | number): string {
   const topic = `drover.${cluster}.${chainId}.${generation}`
@@ -61,5 +66,5 @@ export function topicOf({ cluster, generation }: KafkaAddress, chainId: bigint |
 }
 
 function wrong(address: string, why: string): Fault {
-  return new Fault('options/feed', `${address} is not an address of a feed on Kafka: ${why}`, { address })
+  return new Fault('options/feed', `${address} is not a valid Kafka feed address: ${why}`, { address })
 }

@@ -1,7 +1,7 @@
 /**
- * The only module that uses @platformatic/kafka. It offers the few requests that a feed needs, with the
- * feed's limits, and turns Kafka's errors into faults. It has no consumer groups, no streams and no endless
- * retries: after a fault the caller opens the feed again.
+ * Thin Kafka client, and the only module that uses @platformatic/kafka. It offers the few requests that a
+ * feed needs, applies the feed's limits, and converts Kafka's errors to Faults. It has no consumer groups,
+ * streams or endless retries: after a Fault the caller reopens the feed.
  */
 import { Admin, Consumer, Producer, type ResponseError } from '@platformatic/kafka'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -26,12 +26,12 @@ export interface KafkaRecord {
 
 /** All connections of one feed. They stay open until `close`. */
 export interface KafkaClient {
-  /** Undefined if the topic does not exist. */
+  /** Returns the topic's metadata, or undefined if it does not exist. */
   topic(name: string): Promise<KafkaTopic | undefined>
   /** Number of brokers in the cluster. */
   brokers(): Promise<number>
   settings(topic: string): Promise<ReadonlyMap<string, string>>
-  /** Does nothing if the topic exists already. */
+  /** Creates a topic. Does nothing if it already exists. */
   create(topic: string, replicas: number, settings: Readonly<Record<string, string>>): Promise<void>
   /** Deletes the topic and all its records. */
   remove(topic: string): Promise<void>
@@ -39,9 +39,9 @@ export interface KafkaClient {
   bytes(topic: string, leader: number): Promise<number>
   /** Deletes all records before position `first`. */
   trim(topic: string, first: number): Promise<void>
-  /** The first position kept, and one past the last. */
+  /** Returns the first retained position, and the position after the last record. */
   offsets(topic: string): Promise<{ readonly first: number; readonly next: number }>
-  /** Returns the position of the first record. */
+  /** Appends records and returns the position of the first. */
   append(topic: string, values: readonly KafkaValue[]): Promise<number>
   reader(topic: string, facts: KafkaTopic): KafkaReader
   close(): Promise<void>
@@ -82,7 +82,9 @@ const CONTROL = 0x20
 const CERTIFICATE = /^ERR_TLS_CERT_|^CERT_|SELF_SIGNED_CERT|^UNABLE_TO_(?:GET_ISSUER|VERIFY)/
 
 /**
- * @param firstAsked index of the broker to contact first; the others are used only if it refuses connections
+ * Creates a Kafka client for one feed.
+ *
+ * @param firstBroker index of the broker to contact first; the others are used only if it refuses connections
  */
 export function openKafkaClient(
   brokers: readonly string[],
@@ -121,7 +123,7 @@ export function openKafkaClient(
   }
   return {
     topic: (name) =>
-      asked(`asked for the topic ${name}`, async () => {
+      asked(`get metadata of topic ${name}`, async () => {
         try {
           const found = (await admin.metadata({ topics: [name], forceUpdate: true })).topics.get(name)
           const [first] = found?.partitions ?? []
@@ -135,17 +137,17 @@ export function openKafkaClient(
       }),
     brokers: () =>
       asked(
-        'asked for its brokers',
+        'list brokers',
         async () => (await admin.metadata({ topics: [], forceUpdate: true })).brokers.size,
       ),
     settings: (topic) =>
-      asked(`asked for the settings of ${topic}`, async () => {
+      asked(`get settings of topic ${topic}`, async () => {
         const resources = [{ resourceType: TOPIC_RESOURCE, resourceName: topic }] as const
         const [found] = await admin.describeConfigs({ resources: [...resources] })
         return new Map((found?.configs ?? []).map(({ name, value }) => [name, value ?? '']))
       }),
     create: (topic, replicas, settings) =>
-      asked(`asked to make the topic ${topic}`, async () => {
+      asked(`create topic ${topic}`, async () => {
         const configs = Object.entries(settings).map(([name, value]) => ({ name, value }))
         try {
           await admin.createTopics({ topics: [topic], partitions: 1, replicas, configs })
@@ -153,27 +155,27 @@ export function openKafkaClient(
           if (!kafkaCodes(thrown).includes('TOPIC_ALREADY_EXISTS')) throw thrown
         }
       }),
-    remove: (topic) => asked(`asked to delete ${topic}`, () => admin.deleteTopics({ topics: [topic] })),
+    remove: (topic) => asked(`delete topic ${topic}`, () => admin.deleteTopics({ topics: [topic] })),
     trim: (name, first) =>
-      asked(`asked to trim ${name}`, async () => {
+      asked(`trim topic ${name}`, async () => {
         const partitions = [{ partition: PARTITION, offset: BigInt(first) }]
         await admin.deleteRecords({ topics: [{ name, partitions }] })
       }),
     bytes: (topic, leader) =>
-      asked(`asked for the size of ${topic}`, async () => {
+      asked(`get size of topic ${topic}`, async () => {
         const found = await admin.describeLogDirs({ topics: [{ name: topic, partitions: [PARTITION] }] })
         const dirs = found.filter(({ broker }) => broker === leader).flatMap(({ results }) => results)
         const partitions = dirs.flatMap(({ topics }) => topics.flatMap((one) => one.partitions))
         return partitions.reduce((sum, { partitionSize }) => sum + Number(partitionSize), 0)
       }),
     offsets: (name) =>
-      asked(`asked for the ends of ${name}`, async () => {
+      asked(`get offsets of topic ${name}`, async () => {
         const at = async (timestamp: bigint): Promise<number> => {
           const partitions = [{ partitionIndex: PARTITION, timestamp }]
           const [topic] = await admin.listOffsets({ topics: [{ name, partitions }] })
           return Number(topic?.partitions[0]?.offset ?? 0)
         }
-        // In parallel: a master that stands in for another asks this before each block.
+        // In parallel, because a master that takes over from another requests this before each block.
         const [first, next] = await Promise.all([at(EARLIEST), at(LATEST)])
         return { first, next }
       }),
@@ -186,12 +188,12 @@ export function openKafkaClient(
       }))
       let timer: NodeJS.Timeout | undefined
       const tooLate = new Promise<never>((_, reject) => {
-        timer = setTimeout(() => reject(new Error(`no answer within ${APPEND_MS} ms`)), APPEND_MS)
+        timer = setTimeout(() => reject(new Error(`no response within ${APPEND_MS} ms`)), APPEND_MS)
       })
       try {
         const { offsets } = await Promise.race([producer.send({ messages }), tooLate])
         const [first] = offsets ?? []
-        if (first === undefined) throw new Error('the broker gave no position')
+        if (first === undefined) throw new Error('the broker returned no offset')
         return Number(first.offset)
       } catch (thrown) {
         throw appendFault(thrown, where)
@@ -271,8 +273,8 @@ function faultOf(thrown: unknown, where: string, what: string): Fault {
     codes.includes('PLT_KFK_AUTHENTICATION') || codes.some((code) => code.startsWith('SASL_'))
   if (isUnknownUser || codes.some((code) => code.endsWith('AUTHORIZATION_FAILED'))) {
     const message = isUnknownUser
-      ? `the brokers at ${where} refuse the user: check --kafka-sasl, --kafka-user and the password`
-      : `the brokers at ${where} do not allow it: ${what} (${codes.join(', ')})`
+      ? `the brokers at ${where} rejected the credentials: check --kafka-sasl, --kafka-user and the password`
+      : `the brokers at ${where} denied permission to ${what} (${codes.join(', ')})`
     return new Fault('feed/refused', message, detail, cause)
   }
   if (codes.some((code) => CERTIFICATE.test(code))) {
@@ -288,7 +290,7 @@ function appendFault(thrown: unknown, where: string): Fault {
   if (codes.includes('MESSAGE_TOO_LARGE') || codes.includes('RECORD_LIST_TOO_LARGE'))
     return new Fault(
       'feed/record-too-large',
-      `the topic at ${where} takes smaller records only: its max.message.bytes was changed`,
+      `record is too large for the topic at ${where}: its max.message.bytes was changed`,
       { brokers: where },
       { cause: thrown },
     )
@@ -303,14 +305,17 @@ function appendFault(thrown: unknown, where: string): Fault {
       )
 }
 
-/** The client library reports some of these with its own error, which lacks Kafka's code. */
+/**
+ * Detects a missing topic. The client library sometimes reports it with its own error, which lacks Kafka's
+ * code.
+ */
 function isUnknownTopic(thrown: unknown): boolean {
   return (
     kafkaCodes(thrown).includes('UNKNOWN_TOPIC_OR_PARTITION') || reasonOf(thrown).startsWith('Unknown topic')
   )
 }
 
-/** Error codes of Kafka and of the client library, from an error and all errors nested in it. */
+/** Collects the Kafka and client library error codes from an error and all errors nested in it. */
 function kafkaCodes(thrown: unknown): string[] {
   const { apiId, code, errors, cause } = (thrown ?? {}) as Partial<ResponseError> & { apiId?: unknown }
   const own = [apiId, code].filter((one): one is string => typeof one === 'string')
@@ -318,7 +323,7 @@ function kafkaCodes(thrown: unknown): string[] {
   return [...own, ...inner.flatMap(kafkaCodes)]
 }
 
-/** The innermost messages. The outer ones only say that something failed. */
+/** Returns the innermost error messages. The outer ones only report that something failed. */
 function reasonOf(thrown: unknown): string {
   const { errors, cause } = (thrown ?? {}) as { errors?: unknown[]; cause?: unknown }
   if (Array.isArray(errors) && errors.length > 0) return [...new Set(errors.map(reasonOf))].join('; ')

@@ -1,9 +1,10 @@
 /**
- * A feed on Kafka: one topic with one partition. Feed positions are Kafka offsets. Readers use no consumer
- * group and start at any position. The topic's UUID distinguishes it from a later topic of the same name.
- * Each record carries a checksum in its headers, because Kafka's clients do not verify one when they read.
- * Any failure ends this log. The caller then opens a new one, and reads back an append whose outcome is
- * unknown.
+ * A `RecordLog` on Kafka: one topic with one partition, whose offsets are the feed positions.
+ *
+ * Readers use no consumer group and can start at any position. The topic's UUID distinguishes it from a later
+ * topic of the same name. Each record carries a checksum in its headers, because Kafka clients do not verify
+ * one on read. Any failure closes this log. The caller then opens a new one, and reads back any append whose
+ * outcome is unknown.
  */
 import { Fault } from '#lib/fault.ts'
 import { orAborted } from '#lib/abort.ts'
@@ -26,7 +27,7 @@ const FETCH_BYTES_MAX = 8 << 20
 const FETCH_WAIT_MS = 1_000
 const CHECKSUM_BYTES = 4
 const CHECKSUM = Buffer.from('crc32c')
-/** For reads of existing records: the broker answers immediately. */
+/** For reads of existing records: the broker responds immediately. */
 const NO_WAIT_MS = 0
 
 export interface KafkaLogOptions extends KafkaSecurity {
@@ -38,11 +39,15 @@ export interface KafkaLogOptions extends KafkaSecurity {
   readonly mayCreate: boolean
   /** Accept a topic whose retention deletes old records. */
   readonly mayForget?: boolean
-  /** Receives findings that are not errors but that an operator should look at. */
+  /** Receives warnings that are not errors but need an operator's attention. */
   readonly warn?: ((message: string) => void) | undefined
 }
 
-/** @throws Fault feed/lost, feed/refused, feed/topic-missing, feed/topic-settings */
+/**
+ * Opens a feed on Kafka, after checking its topic or, with `mayCreate`, creating it.
+ *
+ * @throws Fault feed/lost, feed/refused, feed/topic-missing, feed/topic-settings
+ */
 export async function openKafkaRecordLog(options: KafkaLogOptions): Promise<TrimmableLog> {
   const client = openKafkaClient(options.brokers, options, options.firstAsked)
   try {
@@ -148,8 +153,8 @@ class KafkaLog implements TrimmableLog {
   }
 
   /**
-   * Kafka reports "out of range" both past the end and before the first kept record. This tells the two
-   * apart.
+   * Runs a fetch and classifies an "out of range" error, which Kafka reports both past the end and before the
+   * first retained record.
    */
   async #orNothingYet(
     from: number,
@@ -167,7 +172,10 @@ class KafkaLog implements TrimmableLog {
   }
 }
 
-/** The fault for a position that a broker has refused, by the bounds that the leader has reported since. */
+/**
+ * Returns the Fault for a position that a broker rejected as out of range, based on the bounds that the
+ * leader has reported since.
+ */
 export function whyOutOfRange(from: number, { first, next }: LogBounds): Fault {
   const detail = { from, first, next }
   if (from > next)
@@ -182,7 +190,7 @@ export function whyOutOfRange(from: number, { first, next }: LogBounds): Fault {
       `the feed no longer has position ${from}: it starts at ${first}, and older records were deleted`,
       detail,
     )
-  // A fetch goes to the leader of some seconds ago, which may be a follower now.
+  // A fetch goes to the broker that was leader some seconds ago, which may be a follower by now.
   return new Fault(
     'feed/lost',
     `a broker that is behind the leader does not have position ${from} yet`,
@@ -213,7 +221,7 @@ function sum(value: Uint8Array): Buffer {
   return out
 }
 
-/** @throws Fault feed/damaged */
+/** Verifies a record's checksum. @throws Fault feed/damaged */
 function checked({ position, value, headers }: KafkaRecord): LogRecord {
   const found = headers.find(([name]) => name?.equals(CHECKSUM))?.[1]
   if (found === undefined || found === null || found.length !== CHECKSUM_BYTES)

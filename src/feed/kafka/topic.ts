@@ -1,6 +1,6 @@
 /**
- * Creates a feed's topic with the settings that it needs. Checks an existing topic, and reports the command
- * that corrects its settings.
+ * Creates a feed's Kafka topic with the required settings, or validates an existing topic and reports the
+ * command that corrects its settings.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, faultCode } from '#lib/fault.ts'
@@ -10,7 +10,7 @@ import { BATCH_BYTES_MAX } from './limits.ts'
 /** One batch holds a part of a frame or several small records. */
 const MESSAGE_BYTES = 8 << 20
 const REPLICAS_WANTED = 3
-/** Looks for a topic that was just created. */
+/** How many times to poll for a topic that was just created. */
 const LOOKS_MAX = 50
 const LOOK_EVERY_MS = 100
 
@@ -43,13 +43,13 @@ const ALWAYS: readonly Rule[] = [
     holds: (value) => Number(value) > BATCH_BYTES_MAX,
   },
 ]
-/** A broker that missed an acknowledged record never becomes the leader. */
+/** Ensures that a broker that missed an acknowledged record never becomes the leader. */
 const COPIED: readonly Rule[] = [
   { setting: 'unclean.leader.election.enable', wanted: 'false', holds: (value) => value === 'false' },
 ]
 /**
- * With three copies an acknowledged record also survives the loss of one broker. With two copies this setting
- * would need both brokers up at all times.
+ * With three replicas, an acknowledged record also survives the loss of one broker. With two, this setting
+ * would require both brokers to be up at all times.
  */
 const REPLICATED: readonly Rule[] = [
   { setting: 'min.insync.replicas', wanted: '2', holds: (value) => Number(value) >= 2 },
@@ -57,13 +57,15 @@ const REPLICATED: readonly Rule[] = [
 ]
 
 /**
- * @param brokersNamed number of brokers in the feed's address, so that a topic is not created with fewer
- * copies while one of them is down
+ * Looks up a feed's topic, creates it if allowed, and validates its settings.
+ *
+ * @param brokersInAddress number of brokers in the feed's address, so that a topic is not created with fewer
+ *   replicas while one of them is down
  * @param mayCreate true for a master; a reader waits for a master to create the topic. A new topic keeps all
- * records
- * @param mayForget accept a topic whose retention deletes old records
- * @param warn receives a message if the topic has fewer copies than the brokers could hold, for example
- * because some brokers were added later
+ *   records
+ * @param allowRetention accept a topic whose retention deletes old records
+ * @param warn receives a message if the topic has fewer replicas than the brokers could hold, for example
+ *   because some brokers were added later
  * @throws Fault feed/topic-missing, feed/topic-settings, feed/lost
  */
 export async function openTopic(
@@ -134,7 +136,10 @@ export async function openTopic(
   }
 }
 
-/** A broker names a new topic before it has made the partition's files. Until then it refuses to read. */
+/**
+ * Waits until a new topic is readable. A broker lists it before creating the partition's files, and rejects
+ * reads until then.
+ */
 async function untilReadable(client: KafkaClient, topic: string): Promise<void> {
   for (const endMs = performance.now() + LOOKS_MAX * LOOK_EVERY_MS; ; await sleep(LOOK_EVERY_MS))
     try {

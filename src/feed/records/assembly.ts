@@ -1,6 +1,6 @@
 /**
- * Assembles frames from parts. Each producer has at most one unfinished frame, and the first whole frame of a
- * block counts.
+ * Assembles frames from their parts. Each producer has at most one unfinished frame, and the first complete
+ * frame of a block wins.
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
 import { disputed, firstWord } from '#feed/fork-choice/disputes/disputes.ts'
@@ -9,7 +9,7 @@ import type { FeedState, ProducerState } from '#feed/fork-choice/machine-state.t
 import type { FramePart } from './records.ts'
 import { type BlockTree, keptAbove } from '#feed/fork-choice/tree.ts'
 
-/** Processes one part. If the effects contain `frameWhole`, the frame is already in the tree. */
+/** Processes one part. If the effects contain `frameComplete`, the frame is already in the tree. */
 export function takePart(
   state: FeedState,
   tree: BlockTree,
@@ -63,7 +63,8 @@ function complete(
   producer: ProducerState,
   named: NonNullable<ProducerState['unfinished']>,
 ): FeedEffect[] {
-  // Since the first part, another producer's frame may have become whole, or the block may have become final.
+  // Since the first part, another producer may have completed its frame, or the block may have been
+  // finalized.
   if (!isWanted(state, tree, named)) return [...disputed(state, id, named), ...dropUnfinished(id, producer)]
   producer.unfinished = undefined
   const { received: _received, count: _count, ...rest } = named

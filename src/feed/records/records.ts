@@ -1,6 +1,6 @@
 /**
- * The records of the feed (architecture §4) as values. `feed/codec/record.ts` and `proto/drover/feed/v1/` define
- * their bytes.
+ * Types of the feed's records (docs/fork-choice.md). `feed/codec/record.ts` and `proto/drover/feed/v1/`
+ * define their encoding.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
@@ -44,7 +44,10 @@ export interface Generation {
   readonly kind: 'generation'
   readonly chainId: bigint
   readonly genesisHash: BlockHash
-  /** Of the first master's client, which may differ from the chain id; for `net_version`. Undefined where it did not say. */
+  /**
+   * Network id of the first master's client, for `net_version`. It may differ from the chain id. Undefined if
+   * the client did not report one.
+   */
   readonly networkId?: bigint
   readonly generation: number
   /** The parent of the first frame: the genesis, or the block of a snapshot. */
@@ -55,12 +58,15 @@ export interface Generation {
    */
   readonly baseHeader: Uint8Array
   /**
-   * The true state root of the base, computed from the genesis file. A replica with another genesis file is
-   * refused by this root.
+   * The true state root of the base, computed from the genesis file. It is used to reject a replica with a
+   * different genesis file.
    */
   readonly baseStateRoot: Hex
   readonly settings: ClusterSettings
-  /** Present where the feed begins at a block of a living client. Then replicas do not get the state of the base. */
+  /**
+   * Present on an attached feed, which begins at a block of a running node. Replicas then do not receive the
+   * state of the base.
+   */
   readonly living?: LivingBase
 }
 
@@ -70,14 +76,17 @@ export interface LivingBase {
   readonly chainConfig: string
   /** Hashes of the blocks below the base in ascending order, n × 32, for BLOCKHASH; at most 256. */
   readonly hashesBelow: Uint8Array
-  /** The client's own marks when the feed began. They may be below the base. Undefined without finality. */
+  /**
+   * The client's safe and finalized heads when the feed began. They may be below the base. Undefined without
+   * finality.
+   */
   readonly safe?: BlockRef
   readonly finalized?: BlockRef
 }
 
 /**
- * The feed goes on at a newer block of a living client. It follows a gap that no master can fill, because clients keep
- * only the states of their newest blocks. All frames before it are void.
+ * Continues an attached feed at a newer block of a running node. It follows a gap that no master can fill,
+ * because clients keep only the states of their latest blocks. All earlier frames are void.
  */
 export interface Rebase {
   readonly kind: 'rebase'
@@ -95,7 +104,7 @@ export interface Rebase {
 export interface ClusterSettings {
   /** `--master-quorum N`: masters on N different clients must have derived the same deltaHash. */
   readonly agree: number
-  /** The client is for development. Its user may set it back to an older block (`evm_revert`), and the head follows. */
+  /** Set for a dev node. Its user may rewind it to an older block (`evm_revert`), and the head follows. */
   readonly goesBack?: true
 }
 
@@ -121,9 +130,11 @@ export interface HeadEvent {
   readonly finalized?: BlockRef
   /** Blocks whose deltas this producer derived since its last event. */
   readonly checked: readonly Checked[]
-  /** The client that these blocks came from, as in beats. Only on feeds whose masters must agree. */
+  /**
+   * Id of the client that these blocks came from, as in heartbeats. Only on feeds whose masters must agree.
+   */
   readonly client?: string
-  /** When the producer heard of the head, by its own clock. No decision depends on it. */
+  /** When the producer received the head, by its own clock. No decision depends on it. */
   readonly heardAtMs?: number
 }
 
@@ -152,7 +163,7 @@ export interface Beat {
   readonly forks?: readonly ToldFork[]
   /** The number of the feed's living base, as far as this master has read. Absent on a feed from genesis. */
   readonly livingFrom?: number
-  /** Comes with `livingFrom`, which is the result of all records below this position. */
+  /** Accompanies `startBlockNumber`, which reflects all records below this position. */
   readonly readTo?: number
 }
 
@@ -161,18 +172,18 @@ export interface MaintenanceLease {
   readonly kind: 'maintenanceLease'
   /** 64 random bits. A record that was appended twice is therefore one lease. */
   readonly lease: bigint
-  /** As in the producer's beats. */
+  /** The client's id, as in the producer's heartbeats. */
   readonly client: string
   readonly reason: string
   /** The number of other clients that must serve at the head during the lease. */
   readonly others: number
-  /** After this time an alarm is raised. A lease never ends because time passes. */
+  /** After this time an alarm is raised. A lease never expires. */
   readonly alarmAfterMs: number
   /** Set by an operator: the lease is always granted. */
   readonly override: boolean
 }
 
-/** The id of a lease as text, for commands and logs. */
+/** Formats a lease id as 16 hex digits, for commands and logs. */
 export function leaseText(lease: bigint): string {
   return lease.toString(16).padStart(16, '0')
 }
@@ -184,14 +195,17 @@ export interface MaintenanceRelease {
 }
 
 /**
- * Appended by an operator's command to raise the schema of a feed to the schema of this record. Its producer
- * is no master.
+ * Raises the feed's schema to that of this record. It is appended by an operator's command, so its producer
+ * is not a master.
  */
 export interface SchemaRaise {
   readonly kind: 'schemaRaise'
 }
 
-/** An operator shuts a master out, through another master. `feed/fork-choice/disputes/fence.ts` has the rules. */
+/**
+ * Excludes a master from the feed. An operator sends it through another master.
+ * `feed/fork-choice/disputes/fence.ts` has the rules.
+ */
 export interface Fence {
   readonly kind: 'fence'
   readonly master: string

@@ -1,20 +1,20 @@
 /**
- * Tracks which blocks have a whole frame on the feed, and with which deltas. A master asks it whether a frame
- * still has to be published. All deltas of a block count, not only the first, because a master with another
- * delta publishes its own frame too. The newest blocks are remembered one by one; older blocks count as
- * settled.
+ * Tracks which blocks have a complete frame on the feed, and with which deltas, so that a master can check
+ * whether it still has to publish a frame. All deltas of a block count, not only the first, because a master
+ * with a different delta publishes its own frame too. Recent blocks are tracked individually; older ones need
+ * no frame.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Hex } from '#lib/bytes.ts'
 import type { FeedRecord, FramePart } from './records.ts'
 
 /**
- * Blocks up to this far below the cluster's head are remembered one by one. Older blocks are settled: they
- * are canonical or can no longer become so.
+ * Blocks up to this far below the cluster's head are tracked individually. Older blocks are either canonical
+ * or can no longer become so.
  */
 const REMEMBERED_BLOCKS = 1_024
 
-/** The newest life (process run) of a producer. */
+/** The latest incarnation (process run) of a producer. */
 export interface Life {
   readonly epoch: number
   readonly incarnation: bigint
@@ -34,6 +34,10 @@ export interface WholeFramesState {
   readonly settledNumber: number
 }
 
+/**
+ * Indexes the complete frames on a feed by block and delta hash, and tracks each producer's latest
+ * incarnation.
+ */
 export class WholeFrames {
   readonly #lives = new Map<string, Life>()
   readonly #whole = new Map<BlockHash, { readonly number: number; readonly deltas: Set<Hex> }>()
@@ -56,8 +60,8 @@ export class WholeFrames {
   }
 
   /**
-   * Processes a record. Returns false for a record of an older life or of a second process with the same id;
-   * such a record is ignored.
+   * Processes a record. Returns false, and ignores the record, if it is from an older epoch or from a second
+   * process with the same id.
    */
   take(record: FeedRecord): boolean {
     const life = this.#lifeOf(record)
@@ -66,11 +70,11 @@ export class WholeFrames {
     if (body.kind === 'framePart' && completes(life, body)) this.#add(body)
     return true
   }
-  /** The feed goes on at a newer base: no frame so far counts, whole or not. */
+  /** Forgets all frames, complete or not, because the feed continues at a newer base. */
   restart(): void {
     this.keepOnly([])
   }
-  /** After a fence only the frames of these blocks count. */
+  /** Forgets all frames except those of `blocks`, after a fence. */
   keepOnly(blocks: readonly BlockRef[]): void {
     const kept = new Set(blocks.map(({ hash }) => hash))
     for (const hash of this.#whole.keys()) if (!kept.has(hash)) this.#whole.delete(hash)
@@ -85,7 +89,7 @@ export class WholeFrames {
   }
 
   /**
-   * True where the feed has no whole frame of the block with this delta, and such a frame would still count.
+   * Checks whether the feed lacks a complete frame of the block with this delta, and would still accept one.
    */
   needs({ number, hash }: BlockRef, deltaHash: Hex): boolean {
     return number > this.#settledNumber && this.#whole.get(hash)?.deltas.has(deltaHash) !== true
@@ -93,7 +97,7 @@ export class WholeFrames {
   has(hash: BlockHash): boolean {
     return this.#whole.has(hash)
   }
-  /** All canonical blocks up to this number are whole. */
+  /** Returns the number up to which all canonical blocks have a complete frame. */
   settledNumber(): number {
     return this.#settledNumber
   }
@@ -120,7 +124,10 @@ export class WholeFrames {
   }
 }
 
-/** True where this part completes its frame. Parts arrive in order; any other part starts again. */
+/**
+ * Tracks a part and returns true if it completes its frame. Parts arrive in order; any other part resets the
+ * frame.
+ */
 function completes(life: Life, part: FramePart): boolean {
   const { unfinished } = life
   const continues = unfinished?.digest === part.frameDigest && unfinished.parts === part.index

@@ -62,7 +62,7 @@ const texts = async (log: SegmentedLog): Promise<string[]> => {
   return out
 }
 
-test('a log is what it was after it is opened again, over many segments, and keeps its identity', async () => {
+test('SegmentedLog keeps its records and identity across a reopen, over many segments', async () => {
   const dir = folder()
   const log = await open(dir, 300)
   for (let i = 0; i < 50; i++) await log.append([utf8(`record ${i}`), utf8(`and ${i}`)])
@@ -81,7 +81,7 @@ test('a log is what it was after it is opened again, over many segments, and kee
   rmSync(dir, { recursive: true })
 })
 
-test('cut at any byte, a log opens with a prefix of whole appends and goes on', async () => {
+test('SegmentedLog truncated at any byte opens with a prefix of complete appends and accepts more', async () => {
   const dir = folder()
   const log = await open(dir)
   const appends = [['a'], ['b', 'c'], ['d', 'e', 'f'], ['g']]
@@ -108,7 +108,7 @@ test('cut at any byte, a log opens with a prefix of whole appends and goes on', 
   rmSync(dir, { recursive: true })
 })
 
-test('a flipped bit is damage that is named, or was never synced; a wrong record is never given', async () => {
+test('SegmentedLog reports a flipped bit or drops an unsynced tail, and never returns a wrong record', async () => {
   const dir = folder()
   const log = await open(dir)
   const all: string[] = []
@@ -128,7 +128,8 @@ test('a flipped bit is damage that is named, or was never synced; a wrong record
       const read = await open(dir)
       const found = await texts(read)
       assert.deepEqual(found, all.slice(0, found.length), `byte ${at}`)
-      // Only the last append could still have been on its way: nothing after it says that it was synced.
+      // Only the last append could still have been in flight, because no later record proves that it was
+      // synced.
       assert.ok(found.length >= all.length - 1, `byte ${at} lost ${all.length - found.length}`)
       await read.close()
     } catch (thrown) {
@@ -140,7 +141,7 @@ test('a flipped bit is damage that is named, or was never synced; a wrong record
   rmSync(dir, { recursive: true })
 })
 
-test('a connection that is lost in an append says that nobody knows, in a read that the feed is lost', async () => {
+test('a lost connection fails an append with feed/append-unknown and a read with feed/lost', async () => {
   const dir = folder()
   const log = await open(dir)
   const never = new Promise<readonly number[]>(() => {})

@@ -38,7 +38,7 @@ async function rig(log: SegmentedLog, { trimSecret }: { trimSecret: string | und
     await clock.advance(10)
     return opening
   }
-  /** The answer, after time has passed. */
+  /** Advances the time and returns the promise's result. */
   const settled = async <T>(asked: Promise<T>): Promise<T> => {
     asked.catch(() => {})
     await clock.advance(10)
@@ -47,7 +47,7 @@ async function rig(log: SegmentedLog, { trimSecret }: { trimSecret: string | und
   return { clock, transport, start, open, settled }
 }
 
-test('a process that may append and read may not trim; an operator may', async () => {
+test('the feed host lets an operator trim, but not a caller that may only append and read', async () => {
   const trimmed: number[] = []
   const log = logWith({
     trim: async (before) => {
@@ -60,7 +60,7 @@ test('a process that may append and read may not trim; an operator may', async (
   const replica = await open(REPLICA)
   await assert.rejects(settled(replica.trim(5)), {
     code: 'feed/trim',
-    message: /may append and read, not trim/,
+    message: /may only append and read/,
   })
   await assert.rejects(open({ ...OPERATOR, secret: SECRETS.secret }), {
     code: 'feed/refused',
@@ -72,7 +72,7 @@ test('a process that may append and read may not trim; an operator may', async (
   assert.deepEqual(trimmed, [5])
 })
 
-test('a feed host without a secret for it lets no process trim', async () => {
+test('a feed host without a trim secret lets no caller trim', async () => {
   const { start, open } = await rig(logWith({}), { trimSecret: undefined })
   await start()
   await assert.rejects(open(OPERATOR), {
@@ -81,13 +81,13 @@ test('a feed host without a secret for it lets no process trim', async () => {
   })
 })
 
-test('a feed host that goes away during the greeting is a lost feed, which its readers open again', async () => {
+test('a feed host that disconnects during the handshake causes the retryable feed/lost', async () => {
   const { transport, open } = await rig(logWith({}))
   await transport.listen('feed:1', (connection) => connection.close())
   await assert.rejects(open(REPLICA), { code: 'feed/lost' })
 })
 
-test('nothing is done for a caller that has not greeted', async () => {
+test('the feed host serves no request before the handshake', async () => {
   const touched = (): never => assert.fail('the log is touched')
   const { start, transport, clock } = await rig(
     logWith({ append: touched, read: touched, trim: touched, bounds: touched, segments: touched }),
@@ -110,12 +110,12 @@ test('nothing is done for a caller that has not greeted', async () => {
   }
 })
 
-test('a reader that takes nothing makes the host hold one window and one answer, whatever it asks for', async () => {
+test('the feed host buffers at most one window and one response for a stalled reader', async () => {
   const record = { position: 0, bytes: new Uint8Array(8 * MIB) }
   const { start, open, transport, clock } = await rig(logWith({ read: async () => [record] }))
   let held = 0
   let isStuck = false
-  /** As if the system took nothing from the host any more. */
+  /** Simulates a socket whose send buffer never drains. */
   const stuck = (connection: Connection): Connection => ({
     ...connection,
     send: (...parts) => {
@@ -137,7 +137,7 @@ test('a reader that takes nothing makes the host hold one window and one answer,
   assert.ok(held > 0 && held <= max, `${held / MIB} MiB are held`)
 })
 
-test('a record that is appended while a tail finds the end of the log is pushed', async () => {
+test('the feed host pushes a record that is appended just as a tail reaches the end of the log', async () => {
   const records: LogRecord[] = []
   let grown = (_bytes: number): void => {}
   let reads = 0
@@ -148,7 +148,7 @@ test('a record that is appended while a tail finds the end of the log is pushed'
     },
     read: async (from) => {
       const found = records.slice(from)
-      // The disk answers in the turn in which the next record is synced.
+      // The read completes in the same event loop iteration in which the next record is synced.
       if (reads++ === 0) {
         records.push({ position: 0, bytes: new Uint8Array(1) })
         grown(0)
@@ -169,7 +169,7 @@ test('a record that is appended while a tail finds the end of the log is pushed'
   controller.abort()
 })
 
-test('a host that stays silent while a request waits is lost; an idle or trimming one is not', async () => {
+test('a silent feed host counts as lost while a request is pending, but not while idle or trimming', async () => {
   const never = new Promise<never>(() => {})
   const { clock, start, open, settled } = await rig(
     logWith({ append: () => never, trim: () => never, bounds: () => ({ first: 0, next: 0 }) }),
@@ -184,6 +184,6 @@ test('a host that stays silent while a request waits is lost; an idle or trimmin
   assert.deepEqual(ended, [])
   await clock.advance(2 * silentMs)
   assert.deepEqual(ended, ['feed/append-unknown'])
-  await assert.rejects(writer.bounds(), { code: 'feed/lost', message: /no answer within/ })
+  await assert.rejects(writer.bounds(), { code: 'feed/lost', message: /no response within/ })
   assert.deepEqual(await settled(idle.bounds()), { first: 0, next: 0 })
 })

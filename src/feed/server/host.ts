@@ -1,7 +1,7 @@
 /**
- * The feed host: the only process that writes the embedded log. Other processes append and read through it, over connections that have
- * greeted at its door. Records leave in turns: a connection gets the next ones when its reader has taken most of the last, so a slow
- * reader costs no memory.
+ * The feed host: the only process that writes the embedded log. Other processes append and read through it,
+ * over authenticated connections. It applies backpressure: a connection is sent more records only after its
+ * reader has consumed most of the previous ones, so a slow reader costs no memory.
  */
 import { assert } from '#lib/assert.ts'
 import { utf8 } from '#lib/bytes.ts'
@@ -50,7 +50,12 @@ export interface FeedHostParts extends GreetParts {
   readonly meter: Meter
 }
 
-/** @throws Fault door/open, net/port-in-use, net/refused */
+/**
+ * Starts serving `deps.log` at `options.listen`: the `feed` service for appends and reads, and the `trim`
+ * service if a trim secret is set.
+ *
+ * @throws Fault door/open, net/port-in-use, net/refused
+ */
 export async function startFeedHost(
   options: FeedHostOptions,
   parts: FeedHostParts,
@@ -63,7 +68,7 @@ export async function startFeedHost(
   const clients = new Set<Client>()
   const take = (connection: Connection, caller: Caller): void => {
     if (clients.size >= CLIENTS_MAX) {
-      parts.logger.warn('a client was refused: there are too many', {
+      parts.logger.warn('rejected feed client: too many connections', {
         peer: connection.peer,
         max: CLIENTS_MAX,
       })
@@ -110,7 +115,7 @@ interface Tail {
   /** Bytes sent and not acknowledged. */
   onTheWay: number
   feeding: boolean
-  /** Since the last read: the log may have grown, or the window has room again. */
+  /** Set if, since the last read, the log may have grown or the window may have opened. */
   mayGoOn: boolean
 }
 
@@ -136,13 +141,21 @@ class Client {
     this.#appended = appended
   }
 
-  /** @throws Fault feed/protocol, feed/overloaded: the connection ends */
+  /**
+   * Handles a message from the client.
+   *
+   * @throws Fault feed/protocol, feed/overloaded, both of which close the connection
+   */
   take(bytes: Uint8Array): void {
     const message = decodeToHost(bytes)
     if (message.kind === 'stopTail') this.#tails.delete(message.id)
     else if (message.kind === 'acknowledge') this.#acknowledge(message.id, message.bytes)
     else if (this.#requests < REQUESTS_MAX) void this.#answer(message)
-    else throw new Fault('feed/overloaded', `a connection has at most ${REQUESTS_MAX} requests at once`)
+    else
+      throw new Fault(
+        'feed/overloaded',
+        `too many concurrent requests: the limit is ${REQUESTS_MAX} per connection`,
+      )
   }
 
   end(cause: unknown): void {
@@ -150,10 +163,14 @@ class Client {
     this.#tails.clear()
     const { role, name } = this.#caller
     if (faultCode(cause)?.startsWith('feed/') === true)
-      this.#parts.logger.warn('a client was cut off', { role, name, error: messageOf(cause) })
+      this.#parts.logger.warn('disconnected feed client after an error', {
+        role,
+        name,
+        error: messageOf(cause),
+      })
   }
 
-  /** Feeds every tail that has room. */
+  /** Pushes new records to every tail whose window is open. */
   push(): void {
     for (const [id, tail] of this.#tails) void this.#feed(id, tail)
   }
@@ -198,10 +215,10 @@ class Client {
         if (door !== 'trim')
           throw new Fault(
             'feed/trim',
-            'this connection may append and read, not trim: greet at the door "trim"',
+            'this connection may only append and read: connect to the "trim" service to trim',
           )
         const bounds = await log.trim(message.before)
-        logger.info('the feed was trimmed', { peer: this.#connection.peer, role, name, ...bounds })
+        logger.info('trimmed feed', { peer: this.#connection.peer, role, name, ...bounds })
         return { kind: 'bounds', id, ...bounds }
       }
       case 'segments':
@@ -211,7 +228,10 @@ class Client {
 
   async #startTail(id: number, from: number): Promise<void> {
     if (this.#tails.size >= TAILS_PER_CONNECTION_MAX)
-      throw new Fault('feed/overloaded', `a connection has at most ${TAILS_PER_CONNECTION_MAX} tails`)
+      throw new Fault(
+        'feed/overloaded',
+        `too many tails: the limit is ${TAILS_PER_CONNECTION_MAX} per connection`,
+      )
     const tail = { next: from, onTheWay: 0, feeding: false, mayGoOn: true }
     this.#tails.set(id, tail)
     await this.#feed(id, tail)
@@ -224,20 +244,20 @@ class Client {
     void this.#feed(id, tail)
   }
 
-  /** Only one feeder runs per tail. It reads until the log ends or the window is full. */
+  /** Pushes records until the log ends or the window is full. Only one such loop runs per tail. */
   async #feed(id: number, tail: Tail): Promise<void> {
     tail.mayGoOn = true
     if (tail.feeding) return
     tail.feeding = true
     const isOpen = (): boolean => this.#tails.get(id) === tail
     try {
-      // A push that comes during a read that finds nothing sets the flag again, so it is never lost.
+      // A push during a read that finds nothing sets the flag again, so no wakeup is lost.
       while (tail.mayGoOn && isOpen() && tail.onTheWay < TAIL_WINDOW_BYTES)
         await this.#inTurn(async () => {
           tail.mayGoOn = false
           const records = await this.#parts.log.read(tail.next, { maxBytes: PUSH_BYTES_MAX })
           if (records.length === 0 || !isOpen()) return
-          assert(records[0]?.position === tail.next, 'a tail has no gaps')
+          assert(records[0]?.position === tail.next, 'a tail must not have gaps')
           tail.next += records.length
           tail.onTheWay += records.reduce((sum, { bytes }) => sum + bytes.length, 0)
           tail.mayGoOn = true
@@ -251,7 +271,10 @@ class Client {
     }
   }
 
-  /** One answer after another, each when the system has taken most of the earlier ones. At most a window and one answer wait here. */
+  /**
+   * Runs sends one at a time, each after the socket has drained most of the earlier ones. At most one window
+   * and one response are buffered.
+   */
   #inTurn(send: () => Promise<void>): Promise<void> {
     const turn = this.#turns.then(async () => {
       if (this.#connection.queuedBytes() > QUEUED_BYTES_MAX) await this.#connection.drained()

@@ -1,9 +1,13 @@
-/** GET pages of the feed host for operators: /live, and /metrics with the state of the log at that moment. */
+/** HTTP endpoints of the feed host for operators: /live and /metrics. */
 import type { HttpHandler } from '#io/net/http.ts'
 import type { RenderMetrics, ScrapableMeter } from '#io/meter.ts'
 import { createMetricsPages } from '#telemetry/metrics/pages.ts'
 import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
 
+/**
+ * Creates the handler for /live and /metrics. The log's bounds, size and segment count are sampled at each
+ * scrape.
+ */
 export function createFeedHostPages(log: SegmentedLog, meter: ScrapableMeter): HttpHandler {
   const first = meter.gauge('drover_feed_host_first_position', 'Oldest retained position.')
   const next = meter.gauge('drover_feed_host_next_position', 'Next append position.')

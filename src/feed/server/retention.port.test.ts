@@ -23,7 +23,7 @@ const WALL_LOOKS = 2
 const SEGMENT_BYTES = 2_000
 const NEITHER = { retainBytes: undefined, retainAgeMs: undefined, segmentBytesMax: SEGMENT_BYTES }
 
-test('who turns retention on must say what is lost, and a size must hold two segments', () => {
+test('checkRetention requires --accept-history-loss and a size of at least two segments', () => {
   const asked = { ...NEITHER, segmentBytesMax: 1_000, acceptHistoryLoss: false }
   checkRetention(asked)
   for (const on of [{ retainBytes: 10_000 }, { retainAgeMs: HOUR_MS }]) {
@@ -38,7 +38,7 @@ test('who turns retention on must say what is lost, and a size must hold two seg
   })
 })
 
-test('the oldest segment goes for the whole log’s size or its own age, the one that is written never', () => {
+test('whyDropped drops the oldest segment by log size or by age, but never the active one', () => {
   const log = (...begunMs: readonly (number | undefined)[]): LogSegment[] =>
     begunMs.map((at, i) => ({ first: i * 10, next: i * 10 + 10, bytes: 100, begunMs: at }))
   const age = { ...NEITHER, retainAgeMs: 50 }
@@ -47,7 +47,7 @@ test('the oldest segment goes for the whole log’s size or its own age, the one
   assert.equal(whyDropped(log(1, 2), bytes, 1e15), undefined)
   assert.equal(whyDropped(log(1, 2, 3), bytes, 4), 'bytes')
   assert.equal(whyDropped(log(1), { retainBytes: 1, retainAgeMs: 1, segmentBytesMax: 100 }, 1e15), undefined)
-  // Begun at 1, but written until the next was begun at 100.
+  // Started at 1, but written to until the next segment started at 100.
   assert.equal(whyDropped(log(1, 100), age, 150), undefined)
   assert.equal(whyDropped(log(1, 100), age, 151), 'age')
   // Segments stay if the clock was ahead, or if they predate segment times.
@@ -58,7 +58,7 @@ test('the oldest segment goes for the whole log’s size or its own age, the one
 interface Kept {
   readonly log: SegmentedLog
   readonly clock: ReturnType<typeof createVirtualClock>
-  /** Counts the looks that have ended. The disk takes real time. */
+  /** Counts the completed retention checks. The disk takes real time. */
   readonly rests: () => number
 }
 
@@ -97,7 +97,7 @@ const append = async (log: SegmentedLog, count: number): Promise<void> => {
   for (let i = 0; i < count; i++) await log.append([new Uint8Array(500)])
 }
 
-test('a log that is written on and on stays within its size', async () => {
+test('runRetention keeps a growing log within its size limit', async () => {
   await withLog({ retainBytes: 8_000 }, async ({ log }) => {
     await append(log, 200)
     await waitFor('the oldest to be dropped', WAIT_MS, () => (bytesOf(log) <= 8_000 ? true : undefined))
@@ -106,7 +106,7 @@ test('a log that is written on and on stays within its size', async () => {
   })
 })
 
-test('for their age segments go one a look, and a wall clock that jumps while the host runs moves nothing', async () => {
+test('runRetention drops one segment per check by age, and ignores wall clock jumps while running', async () => {
   await withLog({ retainAgeMs: HOUR_MS }, async ({ log, clock, rests }) => {
     await append(log, 12)
     const begun = log.segments().length

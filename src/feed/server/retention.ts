@@ -1,9 +1,10 @@
 /**
- * Drops the oldest segments of the embedded log when it exceeds a size or an age. It is off by default, and
- * needs a second option that accepts the risk. Unlike `drover snapshot retain`, it does not check that a
- * snapshot can replace the records. Age is measured by the segments' start times, and each check drops at
- * most one segment for age. So a wall clock that was wrong at the host's start is noticed before much is
- * lost.
+ * Retention for the embedded log: drops the oldest segments when the log exceeds a size or an age.
+ *
+ * It is off by default and needs a second option that accepts the risk, because unlike `drover snapshot
+ * retain` it does not check that a snapshot can replace the records. Age is measured by the segments' start
+ * times, and each check drops at most one segment for age, so a wall clock that was wrong at startup is
+ * noticed before much is lost.
  */
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -18,22 +19,27 @@ const RETENTION_INTERVAL_MS = 60_000
 const SEGMENTS_MIN = 2
 
 export interface RetentionOptions {
-  /** Size at which the segment that is written is finished. */
+  /** Size at which the active segment is closed. */
   readonly segmentBytesMax: number
   /** Size limit of the log; undefined for no limit. */
   readonly retainBytes: number | undefined
-  /** A segment goes when its newest record is older. */
+  /** A segment is dropped once its newest record is older than this. */
   readonly retainAgeMs: number | undefined
 }
 
-/** @throws Fault options/retention */
+/**
+ * Validates the retention options: a limit requires `--accept-history-loss`, and a size limit must hold two
+ * segments.
+ *
+ * @throws Fault options/retention
+ */
 export function checkRetention(options: RetentionOptions & { readonly acceptHistoryLoss: boolean }): void {
   const { retainBytes, segmentBytesMax, acceptHistoryLoss } = options
   if (!isOn(options)) return
   if (!acceptHistoryLoss)
     throw new Fault(
       'options/retention',
-      'a feed that drops its oldest records can start no new replica and no new master, and one of either that was away for longer than it keeps is lost. Let drover snapshot retain trim it safely, or add --accept-history-loss if that is what you want',
+      'once a feed drops its oldest records, no new replica and no new master can start from it, and one that was down for longer than the retention cannot resume. Let drover snapshot retain trim it safely, or add --accept-history-loss to accept this',
     )
   if (retainBytes !== undefined && retainBytes < SEGMENTS_MIN * segmentBytesMax)
     throw new Fault(
@@ -42,7 +48,10 @@ export function checkRetention(options: RetentionOptions & { readonly acceptHist
     )
 }
 
-/** Why the oldest segment is dropped; undefined while it stays. The active segment always stays. */
+/**
+ * Returns why the oldest segment should be dropped, or undefined if it stays. The active segment always
+ * stays.
+ */
 export function whyDropped(
   segments: readonly LogSegment[],
   { retainBytes, retainAgeMs, segmentBytesMax }: RetentionOptions,
@@ -59,8 +68,8 @@ export function whyDropped(
 }
 
 /**
- * Checks every minute and at each new segment, until the signal is aborted. After a disk error, the next
- * check retries.
+ * Enforces the retention limits every minute and at each new segment, until the signal is aborted. Disk
+ * errors are logged, and the next check retries. Returns immediately if no limit is set.
  */
 export async function keepRetention(
   options: RetentionOptions,
@@ -86,7 +95,7 @@ export async function keepRetention(
       try {
         await look()
       } catch (thrown) {
-        logger.error('the oldest records could not be dropped', { error: messageOf(thrown) })
+        logger.error('cannot drop oldest feed segment', { error: messageOf(thrown) })
       }
       count = log.segments().length
       const rolled = new Promise<void>((resolve) => (wake = resolve))
@@ -104,7 +113,7 @@ export async function keepRetention(
       const { first, next } = await log.trim(second.first)
       dropped.add(oldest.bytes)
       const { bytes, begunMs } = oldest
-      logger.info('the oldest records of the feed are dropped', { why, bytes, begunMs, first, next })
+      logger.info('dropped oldest feed segment', { why, bytes, begunMs, first, next })
       if (why === 'age') return
     }
   }

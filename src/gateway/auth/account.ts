@@ -1,10 +1,13 @@
-/** What one API key may do and has used at this gateway. Its rate is a token bucket. */
+/**
+ * The token bucket of one API key at this gateway, with the key's allowed methods and usage counters. Tokens
+ * are cost units (`costs.ts`).
+ */
 import type { KeyTerms } from '#control/client/api-keys.ts'
 import { matches } from './costs.ts'
 
 const BURST_SECONDS = 2
 
-/** Since the start of the gateway. */
+/** Usage counters since the gateway started. */
 export interface Usage {
   calls: number
   units: number
@@ -14,7 +17,7 @@ export interface Usage {
 export class Account {
   readonly name: string
   readonly usage: Usage
-  /** Closes one of its WebSockets. */
+  /** One callback for each open WebSocket of this account, which closes that socket. */
   readonly sockets = new Set<() => void>()
   terms: KeyTerms
   #units = Number.POSITIVE_INFINITY
@@ -32,7 +35,10 @@ export class Account {
     return (allow?.some(fits) ?? true) && deny?.some(fits) !== true
   }
 
-  /** Time until these units can be paid. More than the burst is paid from a full bucket, and the rest is a debt. */
+  /**
+   * Refills the bucket and returns the time until `units` can be paid. A cost above the burst size needs a
+   * full bucket, and the excess becomes a debt.
+   */
   waitMs(units: number, nowMs: number): number {
     const { rate } = this.terms
     if (rate === undefined) return 0

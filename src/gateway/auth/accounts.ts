@@ -1,4 +1,7 @@
-/** Finds the account of a request by its API key. The table of keys may change at any time. */
+/**
+ * API key authentication: maps the key of a request to its account. The key table may be replaced at any
+ * time.
+ */
 import { keccak256 } from '#wasm/keccak.ts'
 import { ANONYMOUS, type ApiKey, type ApiKeys, KEY_TEXT } from '#control/client/api-keys.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
@@ -12,19 +15,24 @@ export interface KeyChange {
   readonly key: string
 }
 
+/** Hashes an API key with keccak256. The key table stores this hex digest instead of the key. */
 export function digestOf(key: string): string {
   return toHex(keccak256(utf8(key)))
 }
 
+/** Looks up accounts by API key, or by address for callers without a key. */
 export class Accounts {
   #keys: ApiKeys = new Map()
   readonly #byName = new Map<string, Account>()
   #byDigest = new Map<string | undefined, Account | undefined>()
-  /** Valid keys that were presented, so that each is hashed once. */
+  /** Cache of valid keys that callers have presented, so that each is hashed only once. */
   readonly #byKey = new Map<string, Account>()
   readonly #byAddress = new Map<string, Account>()
 
-  /** A key that is removed, replaced, or given other methods loses its WebSockets. */
+  /**
+   * Replaces the key table and returns the changes. Closes the WebSockets of every key that was removed or
+   * replaced, or whose allowed methods changed.
+   */
   set(keys: ApiKeys): readonly KeyChange[] {
     const changes = [...new Set([...this.#keys.keys(), ...keys.keys()])].flatMap(
       (name) => this.#update(name, this.#keys.get(name), keys.get(name)) ?? [],
@@ -35,7 +43,10 @@ export class Accounts {
     return changes
   }
 
-  /** The lookup is by digest, so its time tells nothing of how near a guess was. */
+  /**
+   * Returns the account of a key. The lookup is by digest, so its timing does not reveal how close a guess
+   * was.
+   */
   ofKey(key: string): Account | undefined {
     const known = this.#byKey.get(key)
     if (known !== undefined || !KEY_TEXT.test(key)) return known
@@ -44,7 +55,10 @@ export class Accounts {
     return account
   }
 
-  /** The account of a client without a key. Undefined if the table has no terms for such clients. */
+  /**
+   * Returns the per-address account of a caller without a key, or undefined if the table allows no anonymous
+   * access.
+   */
   ofAddress(address: string): Account | undefined {
     const all = this.#byName.get(ANONYMOUS)
     const known = this.#byAddress.get(address)

@@ -1,7 +1,7 @@
 /**
- * The audit log: one line of JSON for each change of a key, each refusal, each sent transaction, and if
- * wanted each request. A line has no key, path, header or parameter. The request id is its only user-supplied
- * text.
+ * The audit log: one JSON line for each API key change, rejected request and submitted transaction, and
+ * optionally for every request. Lines never contain a key, path, header or parameter. The request id is the
+ * only caller-supplied text.
  */
 import type { Clock } from '#io/clock.ts'
 import { transactionHash } from '#gateway/transactions/signed.ts'
@@ -13,7 +13,7 @@ import type { Bill } from './toll.ts'
 export interface Visit {
   readonly id: string | undefined
   readonly address: string
-  /** The name of the key. */
+  /** The name of the API key, not its secret value. */
   readonly key: string | undefined
   readonly over: 'http' | 'websocket'
   readonly status?: number | undefined
@@ -25,6 +25,10 @@ export interface Audit {
   keyChanged(change: KeyChange): void
 }
 
+/**
+ * Creates the audit log, which passes each JSON line to `append`. At level `all` it records every request;
+ * otherwise only key changes, rejections and transactions.
+ */
 export function createAudit(
   { level, costs }: { readonly level: string; readonly costs: Costs },
   { clock, append }: { readonly clock: Clock; readonly append: (line: string) => void },

@@ -1,4 +1,7 @@
-/** Where a request has its API key and its id, and the request as the rest of the gateway sees it. */
+/**
+ * Extracts the API key and the request id from an HTTP request, and wraps an admitted request for the rest of
+ * the gateway.
+ */
 import { ANONYMOUS, KEY_TEXT } from '#control/client/api-keys.ts'
 import type { HttpHead, HttpRequest } from '#io/net/http.ts'
 import type { Account } from './account.ts'
@@ -8,13 +11,16 @@ const REQUEST_ID = /^[\w.:=/+-]{1,128}$/
 export interface Caller {
   /** The caller's address, resolved through trusted proxies. */
   readonly address: string
-  /** Undefined for an unknown key, and if the gateway has no keys. */
+  /** Undefined if the key is unknown, or if the gateway uses no API keys. */
   readonly account: Account | undefined
-  /** Without the key. */
+  /** The request path without the API key. */
   readonly path: string
 }
 
-/** The path wins, then X-Api-Key: a proxy may use Authorization for a login of its own. */
+/**
+ * Finds the API key of a request. The path takes precedence, then `X-Api-Key`, then a bearer token, because a
+ * proxy may use `Authorization` for its own login.
+ */
 export function keyIn({ target, headers }: HttpHead): {
   readonly key: string | undefined
   readonly path: string
@@ -34,7 +40,10 @@ export function requestIdIn({ headers }: HttpHead): string | undefined {
   return id !== undefined && REQUEST_ID.test(id) ? id : undefined
 }
 
-/** All addresses that use one key are one client to the limits behind the guard. */
+/**
+ * Returns the identity that per-caller limits apply to. All addresses that share an API key count as one
+ * caller.
+ */
 export function remoteOf({ remote }: HttpHead, account: Account | undefined): string {
   return account === undefined || account.name === ANONYMOUS ? remote : `key ${account.name}`
 }

@@ -1,9 +1,9 @@
-/** The price of each method in cost units, and patterns of method names. */
+/** The cost of each JSON-RPC method in rate-limit units, and wildcard patterns for method names. */
 import { Fault } from '#lib/fault.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 
 const BY_LANE = { light: 1, scan: 5, compute: 50 } satisfies Record<Method['lane'], number>
-/** A call that reaches an execution client. */
+/** Cost of a call that is forwarded to an execution client. */
 const AT_MASTERS = 10
 const DEFAULTS: ReadonlyMap<string, number> = new Map([
   ...Object.entries(METHODS).map(
@@ -16,10 +16,15 @@ const DEFAULTS: ReadonlyMap<string, number> = new Map([
   }),
 ])
 
-/** By the name of each method that exists. */
+/** Cost units by method name. Has an entry for every supported method. */
 export type Costs = ReadonlyMap<string, number>
 
-/** @param words `PATTERN=UNITS`; a later one overrides an earlier one @throws Fault options/invalid */
+/**
+ * Parses `--costs` and applies it to the default costs.
+ *
+ * @param entries `PATTERN=UNITS`; later entries override earlier ones
+ * @throws Fault options/invalid if an entry is malformed or matches no method
+ */
 export function costsIn(words: readonly string[]): Costs {
   const costs = new Map(DEFAULTS)
   for (const word of words) {
@@ -28,13 +33,14 @@ export function costsIn(words: readonly string[]): Costs {
     if (names.length === 0)
       throw new Fault(
         'options/invalid',
-        `--costs has "${word}": write a method and its units from 1 on, as in eth_call=10,trace_*=200`,
+        `invalid --costs entry "${word}": expected a known method and a cost of at least 1, as in eth_call=10,trace_*=200`,
       )
     for (const name of names) costs.set(name, Number(units))
   }
   return costs
 }
 
+/** Lists the supported methods that match a pattern: an exact name, or a prefix followed by `*`. */
 export function methodsLike(pattern: string): string[] {
   return [...DEFAULTS.keys()].filter((name) => matches(pattern, name))
 }

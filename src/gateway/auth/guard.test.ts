@@ -57,7 +57,7 @@ async function rig(terms: KeyTerms) {
   return { ...stage, accounts, lines, socket, gate, handle, begin, send, status }
 }
 
-test('a key counts in the path and in two headers; without it only the pages for load balancers answer', async () => {
+test('Guard accepts a key in the path or in either header, and serves only health checks without one', async () => {
   await using edge = await rig({})
   for (const place of [
     { target: `/${KEY}/?a` },
@@ -78,7 +78,7 @@ test('a key counts in the path and in two headers; without it only the pages for
   assert.equal(edge.gate.enter(requestOf('', { headers: { 'content-length': '5000' } }))?.status, 401)
 })
 
-test('a forbidden method reaches no replica, however it is written', async () => {
+test('Guard keeps a forbidden method from the replicas, however it is encoded', async () => {
   await using edge = await rig({ allow: ['eth_*'], deny: ['eth_getLogs'] })
   const logs = JSON.stringify(rpc('eth_getLogs'))
   for (const body of [
@@ -91,7 +91,7 @@ test('a forbidden method reaches no replica, however it is written', async () =>
   assert.deepEqual(edge.replicas[0]?.asked, [])
 })
 
-test('each call costs its units, and a batch above the burst leaves a debt', async () => {
+test('Guard charges each call its cost, and a batch above the burst size leaves a debt', async () => {
   await using edge = await rig({ rate: 5 })
   assert.equal(await edge.status([rpc('eth_call'), BALANCE]), 200)
   const { status, headers, body } = await edge.send(rpc('eth_call', [], 'mine'))
@@ -102,7 +102,7 @@ test('each call costs its units, and a batch above the burst leaves a debt', asy
   assert.deepEqual(edge.accounts.usage(), { shop: { calls: 32, units: 38, refusals: 2 } })
 })
 
-test('clients without a key have a rate for each address, which only a trusted proxy can name', async () => {
+test('Guard rate-limits anonymous callers by address, and takes that address only from a trusted proxy', async () => {
   await using edge = await rig({})
   edge.accounts.set(new Map([['anonymous', { rate: 1, burst: 1 }]]))
   const from = (remote: string, named: string) =>
@@ -112,7 +112,7 @@ test('clients without a key have a rate for each address, which only a trusted p
   assert.equal(await edge.status(BALANCE), 401, 'a removed key')
 })
 
-test('guesses are slowed down, and a valid key from the same address is not', async () => {
+test('Guard delays key guessing, but not a valid key from the same address', async () => {
   await using edge = await rig({})
   let answered = 0
   for (let i = 0; i < 600; i++) void edge.begin(BALANCE, { target: `/${KEY}${i}` }).then(() => answered++)
@@ -122,7 +122,7 @@ test('guesses are slowed down, and a valid key from the same address is not', as
   assert.equal(answered, 600)
 })
 
-test('a WebSocket has the methods, the rate and the lane of its key, and ends with it', async () => {
+test('a WebSocket inherits the allowed methods, rate limit and lane of its key, and closes when the key is revoked', async () => {
   await using edge = await rig({ rate: 1, burst: 21, sockets: 1, deny: ['eth_subscribe'], lane: 'private' })
   assert.deepEqual([await edge.status('', UPGRADE), await edge.status('', UPGRADE)], [101, 429])
   for (const call of [rpc('eth_x_subscribe'), rpc('eth_sendRawTransaction', ['0x01']), BALANCE, BALANCE]) {
@@ -134,7 +134,7 @@ test('a WebSocket has the methods, the rate and the lane of its key, and ends wi
   assert.equal(edge.socket.closed[0]?.[0], 1008)
 })
 
-test('the audit log has transactions and refusals under their request ids, and no key', async () => {
+test('the audit log records transactions and rejections by request id, and never a key', async () => {
   await using edge = await rig({})
   await edge.send(BALANCE)
   const sent = await edge.send(rpc('eth_sendRawTransaction', ['0x01']))
@@ -150,7 +150,7 @@ test('the audit log has transactions and refusals under their request ids, and n
   assert.ok(!edge.lines.join().includes(KEY))
 })
 
-test('a health check is answered at once, although its address floods', async () => {
+test('Guard serves a health check without delay from a flooding address', async () => {
   const { begin, clock } = await rig({})
   const answered: string[] = []
   for (const target of [...Array(20).fill('/metrics'), '/ready', '/live'])
@@ -159,7 +159,7 @@ test('a health check is answered at once, although its address floods', async ()
   assert.deepEqual(answered.slice(16), ['/ready', '/live'])
 })
 
-test('a request whose key could not pay at its head is refused, although its body comes after the refill', async () => {
+test('a request that was rate-limited at its headers stays rejected if its body arrives after a refill', async () => {
   await using edge = await rig({ rate: 1, burst: 1 })
   assert.equal(await edge.status(BALANCE), 200)
   const request = requestOf(rpc('eth_getBalance', [], 'late'), { target: `/${KEY}` })
@@ -173,7 +173,7 @@ test('a request whose key could not pay at its head is refused, although its bod
   assert.equal(await edge.status(BALANCE), 200)
 })
 
-test('a key that is replaced under the same name loses its WebSockets', async () => {
+test('replacing a key under the same name closes its WebSockets', async () => {
   await using edge = await rig({})
   assert.equal(await edge.status('', UPGRADE), 101)
   edge.accounts.set(new Map([['shop', { digest: digestOf(OTHER_KEY) }]]))
@@ -181,7 +181,7 @@ test('a key that is replaced under the same name loses its WebSockets', async ()
   assert.equal(await edge.status(BALANCE), 401)
 })
 
-test('one key is one client from any address, and two keys at one address are two clients', async () => {
+test('per-caller limits count by API key, not by address', async () => {
   await using edge = await rig({})
   edge.accounts.set(
     new Map(Object.entries({ shop: { digest: digestOf(KEY) }, bank: { digest: digestOf(OTHER_KEY) } })),
@@ -193,7 +193,7 @@ test('one key is one client from any address, and two keys at one address are tw
   assert.equal(edge.masters[0]?.users.size, 2)
 })
 
-test('a refused body costs the units of its bytes', async () => {
+test('Guard charges a rejected body for its size', async () => {
   await using edge = await rig({ rate: 5, deny: ['eth_getLogs'] })
   assert.equal(await edge.status(rpc('eth_getLogs', ['x'.repeat(20 * 4_096)])), 403)
   assert.deepEqual(edge.accounts.usage(), { shop: { calls: 0, units: 20, refusals: 1 } })

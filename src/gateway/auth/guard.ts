@@ -1,6 +1,7 @@
 /**
- * Stands at the public port, before the gateway (docs/edge.md). It finds the account of each request and of each
- * WebSocket, charges it, gives the request an id, and writes the audit log. Without keys and an audit log it reads no body.
+ * Authentication and rate-limiting middleware for the public port (docs/edge.md). It resolves the account of
+ * each request and WebSocket, charges that account, assigns a request id and writes the audit log. Without
+ * API keys and an audit log it parses no body.
  */
 import type { SocketParts } from '#rpc/subscriptions/socket/socket-session.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -30,11 +31,11 @@ import { type Bill, charge, NO_KEY, NO_SOCKET, overRate, type Refusal, refusalTe
 
 /** Largest body that is still read when its API key is unknown or out of quota. */
 const UNMETERED_BODY_BYTES_MAX = 4_096
-/** Never delayed: a load balancer may share its address with a client that floods. */
+/** Health checks are never delayed, because a load balancer may share its address with a flooding caller. */
 const HEALTH_PAGES: readonly string[] = ['/', '/live', '/ready']
 const NOT_FOUND = {
   ...{ status: 404, headers: { 'content-type': 'text/plain' } },
-  body: 'not found: the pages for operators are at the --admin-port',
+  body: 'not found: operator endpoints are served on --admin-port',
 }
 /** RFC 6455 §7.4.1. */
 const POLICY_VIOLATION = 1008
@@ -45,12 +46,12 @@ type Answer = HttpResponse | HttpUpgrade
 export interface GuardOptions {
   readonly costs: Costs
   readonly trustedProxies: readonly string[]
-  /** `public` hides the pages for operators. */
+  /** `public` hides the operator endpoints. */
   readonly pages: 'all' | 'public'
 }
 
 export interface GuardParts {
-  /** Undefined if no key is needed. */
+  /** Undefined if the gateway requires no API key. */
   readonly accounts: Accounts | undefined
   readonly audit: Audit | undefined
   readonly clock: Clock
@@ -58,19 +59,26 @@ export interface GuardParts {
   readonly metrics: Pick<GatewayMetrics, 'requestsDenied'>
 }
 
+/**
+ * Enforces API keys, allowed methods and rate limits by wrapping the gateway's HTTP gate, its HTTP handler
+ * and its WebSockets.
+ */
 export class Guard {
   readonly #options: GuardOptions
   readonly #parts: GuardParts
   readonly #addressOf: (head: HttpHead) => string
   readonly #tarpit: Tarpit
   readonly #idPrefix: string
-  /** Calls that have no place in the inner gate. They stay refused, also if their key can pay when the body comes. */
+  /**
+   * Requests that bypassed the inner gate because they could not pay. They stay rejected even if the bucket
+   * has refilled when the body arrives.
+   */
   readonly #unpaid = new TransientMap<HttpHead, Refusal>()
   #ids = 0
 
   constructor(options: GuardOptions, parts: GuardParts) {
     const addressOf = createClientFinder(options.trustedProxies)
-    assert(addressOf !== undefined, 'the gate has checked the trusted proxies')
+    assert(addressOf !== undefined, 'the gate has already validated the trusted proxies')
     this.#addressOf = addressOf
     this.#options = options
     this.#parts = parts
@@ -78,7 +86,10 @@ export class Guard {
     this.#idPrefix = toHex(parts.random.bytes(6)).slice(2)
   }
 
-  /** A request that cannot pay takes no place in `inner`. A short one goes on to the handler, which may delay its refusal. */
+  /**
+   * Wraps the gate so that a request that cannot pay takes no slot in `inner`. If its body is short, it
+   * proceeds to the handler, which may delay the rejection.
+   */
   gate(inner: HttpGate): HttpGate {
     if (this.#parts.accounts === undefined) return inner
     const inside = new TransientMap<HttpHead, HttpHead>()
@@ -121,7 +132,10 @@ export class Guard {
     }
   }
 
-  /** Charges each message of a WebSocket that `handler` has let in. A flooding client is not read for a while. */
+  /**
+   * Charges each message on a WebSocket that `handler` has admitted, and pauses reading from a flooding
+   * caller.
+   */
   socket(request: HttpRequest, socket: ServedWebSocket, parts: SocketParts): [ServedWebSocket, SocketParts] {
     if (!(request instanceof Admitted)) return [socket, parts]
     const { account, address } = request.caller
@@ -203,7 +217,7 @@ export class Guard {
     return { address, account: key === undefined ? accounts.ofAddress(address) : accounts.ofKey(key), path }
   }
 
-  /** The gateway makes an id only if a log can show it. */
+  /** Returns the caller's request id. Generates one only if there is an audit log to record it. */
   #idOf(head: HttpHead): string | undefined {
     return requestIdIn(head) ?? (this.#parts.audit && `${this.#idPrefix}-${++this.#ids}`)
   }
@@ -224,7 +238,8 @@ export class Guard {
     const { status, waitMs } = bill.refusal
     this.#record(bill, request, { over: 'http', status })
     return json(status, refusalText(bill.refusal, bill.body), {
-      // Without the zero, ethers 6.17 takes the seconds for milliseconds, and uses up its attempts at once.
+      // Without the leading zero, ethers 6.17 reads the seconds as milliseconds and uses up its retries at
+      // once.
       ...(waitMs !== undefined && { 'retry-after': `0${Math.ceil(waitMs / 1_000)}` }),
       ...(status === NO_KEY.status && { 'www-authenticate': 'Bearer' }),
       ...(request.id !== undefined && { 'x-request-id': request.id }),
@@ -260,7 +275,10 @@ function isShort({ headers }: HttpHead): boolean {
   )
 }
 
-/** Not `await`: a WebSocket must be open, and counted, before the next request of its key is judged. */
+/**
+ * Avoids `await`, because a WebSocket must be open and counted before the next request with its key is
+ * checked.
+ */
 function after(
   answer: Answer | Promise<Answer>,
   change: (answer: Answer) => Answer,

@@ -4,7 +4,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { accessLimits } from './limits.ts'
 import { DELAYED_MAX, Tarpit } from './tarpit.ts'
 
-test('a flood is still delayed after more answers than may wait at once', async () => {
+test('Tarpit still delays a flood after more responses than may be delayed at once', async () => {
   let delayed = 0
   const tarpit = new Tarpit({ ...createVirtualClock(), sleep: async () => void delayed++ })
   const flood = DELAYED_MAX + 1
@@ -12,7 +12,7 @@ test('a flood is still delayed after more answers than may wait at once', async 
   assert.equal(delayed, flood)
 })
 
-test('an address counts as flooding for ten seconds after its flood', async () => {
+test('Tarpit treats an address as flooding for ten seconds after the flood', async () => {
   const clock = createVirtualClock()
   const tarpit = new Tarpit(clock)
   for (let i = 0; i <= accessLimits.unmeteredRequestsMax.value; i++) tarpit.isFlooding('10.0.0.1')

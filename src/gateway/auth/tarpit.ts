@@ -1,7 +1,7 @@
 /**
- * Delays the answers to an address that sends many requests which no key pays for. A connection carries one request
- * at a time, so a flood slows to less than one request a second on each. Requests with a valid key are never delayed, also from
- * the same address.
+ * Tarpit: delays the responses to an address that sends many requests which are not charged to any API key. A
+ * connection carries one request at a time, so a flood slows to less than one request per second per
+ * connection. Requests with a valid key are never delayed, even from the same address.
  */
 import type { Clock } from '#io/clock.ts'
 import { accessLimits } from './limits.ts'
@@ -10,12 +10,12 @@ const REQUESTS_MAX = accessLimits.unmeteredRequestsMax.value
 /** Responses delayed at the same time; further ones are sent immediately. */
 export const DELAYED_MAX = 8_192
 const DELAY_MS = 1_000
-/** Longer than a delay. Otherwise a flood would get a new burst of prompt answers after each one. */
+/** Must exceed the delay. Otherwise a flood would get a new burst of immediate responses after each delay. */
 const REMEMBERED_MS = 10_000
 
 export class Tarpit {
   readonly #clock: Clock
-  /** Since `#sinceMs`. */
+  /** Requests by address since `#sinceMs`. */
   readonly #counts = new Map<string, number>()
   readonly #floodingUntilMs = new Map<string, number>()
   #sinceMs = 0
@@ -26,7 +26,7 @@ export class Tarpit {
     this.#clock = clock
   }
 
-  /** Counts one request. True if its address has sent too many. */
+  /** Counts one request, and returns true if its address has sent too many. */
   isFlooding(address: string): boolean {
     const nowMs = this.#clock.nowMs()
     if (nowMs - this.#sinceMs >= DELAY_MS) {
@@ -41,7 +41,10 @@ export class Tarpit {
     return this.#floodingUntilMs.has(address)
   }
 
-  /** From one to two seconds, so that connections which came together do not come back together. */
+  /**
+   * Returns a delay of one to two seconds. The jitter keeps connections that arrived together from retrying
+   * together.
+   */
   delayMs(): number {
     this.#turn = (this.#turn + 617) % DELAY_MS
     return DELAY_MS + this.#turn

@@ -1,6 +1,7 @@
 /**
- * Decides whether an account may send a body, and charges it. A body passes or is refused as a whole. It is parsed as
- * a replica parses it, because a glance at its bytes can be misled about the method.
+ * Rate limiter: checks a JSON-RPC body against an account's allowed methods and token bucket, and charges its
+ * cost. A body is accepted or rejected as a whole. It is fully parsed, as a replica would parse it, because a
+ * crafted body can mislead the method scan.
  */
 import { asMessage, callsIn, refusalTexts } from '#rpc/subscriptions/answer-texts.ts'
 import { type Body, type Call, readBody } from '#rpc/envelope.ts'
@@ -8,7 +9,7 @@ import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { Account } from './account.ts'
 import type { Costs } from './costs.ts'
 
-/** This many bytes of a body cost one unit more. */
+/** Every `UNIT_BYTES` bytes of a body cost one extra unit. */
 const UNIT_BYTES = 4_096
 
 export interface Refusal {
@@ -19,7 +20,7 @@ export interface Refusal {
 }
 
 export interface Bill {
-  /** Undefined if it was not read. */
+  /** Undefined if the body was not parsed. */
   readonly body?: Body | undefined
   readonly calls: readonly Call[]
   readonly units: number
@@ -30,22 +31,27 @@ export const NO_KEY: Refusal = {
   ...{ reason: 'key', status: 401 },
   error: {
     code: CODE.invalidRequest,
-    message: 'a valid API key is needed: send it as the path, in X-Api-Key, or as a bearer token',
+    message: 'missing or invalid API key: send it as the path, in X-Api-Key, or as a bearer token',
   },
 }
 export const NO_SOCKET: Refusal = {
   ...{ reason: 'sockets', status: 429, waitMs: 1_000 },
-  error: { code: CODE.limit, message: 'this API key may not open another WebSocket' },
+  error: { code: CODE.limit, message: 'too many WebSocket connections for this API key' },
 }
 
 interface Charging {
   readonly costs: Costs
   readonly nowMs: number
-  /** The refusal of the request before its body came. */
+  /** Set if the request was already rejected before its body arrived. */
   readonly refused?: Refusal | undefined
 }
 
-/** @param account undefined if the gateway has no keys */
+/**
+ * Parses a body, decides whether the account may send it, and charges the account. A rejected body pays only
+ * for its size.
+ *
+ * @param account undefined if the gateway uses no API keys
+ */
 export function charge(
   bytes: Uint8Array,
   account: Account | undefined,
@@ -64,7 +70,7 @@ export function charge(
   return { body, calls, units, refusal }
 }
 
-/** As in geth, only the first and the last word of a subscribing method count. */
+/** Normalizes a subscription method. As in geth, only the first and the last segment of its name count. */
 function withUsualName(call: Call): Call {
   if (!call.method.endsWith('subscribe')) return call
   const words = call.method.split('_')
@@ -81,11 +87,11 @@ function forbidden(calls: readonly Call[], account: Account): Refusal | undefine
 export function overRate(units: number, account: Account, nowMs: number): Refusal | undefined {
   const waitMs = account.waitMs(units, nowMs)
   if (waitMs === 0) return undefined
-  const message = `rate limit exceeded: this API key has ${account.terms.rate} units a second, try again`
+  const message = `rate limit exceeded: this API key is limited to ${account.terms.rate} units per second, try again`
   return { reason: 'rate', status: 429, waitMs, error: { code: CODE.limit, message } }
 }
 
-/** The error for each call, with its id. Empty for notifications. */
+/** Encodes the error response for each call of a body, with the call's id. Notifications get none. */
 export function refusalText({ error }: Refusal, body: Body | undefined): string {
   if (body?.kind !== 'calls') return errorText('null', error)
   return (asMessage(refusalTexts(body.items, error), body.batch) as readonly string[]).join('')

@@ -11,7 +11,7 @@ async function rig(says: Server, cacheBytes = 1_000_000) {
   const stage = await openStage({ replicas: [{ says }], cacheBytes })
   const [replica] = stage.replicas
   assert.ok(replica)
-  /** Sends the body several times, and counts the requests that reach the replica. */
+  /** Sends the body several times, and returns how many requests reached the replica. */
   const askedOf = async (body: unknown, times = 5): Promise<number> => {
     replica.asked.length = 0
     for (let i = 0; i < times; i++) await stage.post(body)
@@ -21,7 +21,7 @@ async function rig(says: Server, cacheBytes = 1_000_000) {
 }
 
 for (const result of ['short', 'long'.repeat(20_000)])
-  test(`identical calls with an answer of ${result.length} characters are asked once, and each gets its own id`, async () => {
+  test(`ResponseCache sends identical calls with a ${result.length}-character result once, and preserves each id`, async () => {
     await using stage = await rig(() => ({ result }))
     const ids = ['é', 1, 22, 'a', null]
     for (let round = 0; round < 2; round++) {
@@ -35,7 +35,7 @@ for (const result of ['short', 'long'.repeat(20_000)])
     assert.equal(stage.replica.asked.length, 1)
   })
 
-test('a kept answer is given at no other head, below no X-Min-Block, and not after the loss of its replica', async () => {
+test('ResponseCache serves no entry at another head, below X-Min-Block, or after its replica is lost', async () => {
   await using stage = await rig(() => undefined)
   stage.replica.answer = (body, { head }) => echoHead(body, head)
   const call = rpc('eth_getBalance')
@@ -48,7 +48,7 @@ test('a kept answer is given at no other head, below no X-Min-Block, and not aft
   assert.equal((await stage.post(call)).status, 503)
 })
 
-test('a caller that leaves takes only itself away, and the last one cancels the call', async () => {
+test('a coalesced call is cancelled only when its last caller disconnects', async () => {
   await using stage = await rig(() => undefined)
   const cancelled: boolean[] = []
   stage.replica.answer = async (body, { head, signal }) => {
@@ -68,7 +68,7 @@ test('a caller that leaves takes only itself away, and the last one cancels the 
   assert.deepEqual(cancelled, [false, true])
 })
 
-test('calls with one fingerprint and another meaning share nothing', async () => {
+test('ResponseCache does not mix up different calls with the same fingerprint', async () => {
   await using stage = await rig((method) => ({ result: method }))
   const honest = '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["0x1"]}'
   const twice = honest.replace(/\}$/, ',"method":"eth_getCode"}')
@@ -82,7 +82,7 @@ test('calls with one fingerprint and another meaning share nothing', async () =>
   }
 })
 
-test('only answers that the head decides are kept', async () => {
+test('ResponseCache stores only responses that depend on the head alone', async () => {
   await using stage = await rig((_, [said]) => said as ReturnType<Server>)
   assert.equal(await stage.askedOf(rpc('eth_call', [{ error: { code: 3, message: 'reverted' } }])), 2)
   assert.equal(await stage.askedOf(rpc('eth_getTransactionReceipt', [{ result: null }])), 2)
@@ -92,7 +92,7 @@ test('only answers that the head decides are kept', async () => {
   assert.equal(await stage.askedOf(rpc('eth_getBalance')), 5)
 })
 
-test('over its bytes the cache drops the answers that are not asked for', async () => {
+test('ResponseCache evicts unused entries when it exceeds its size limit', async () => {
   await using stage = await rig(() => ({ result: 'x'.repeat(10_000) }), 70_000)
   await stage.askedOf(rpc('eth_call', ['hot']))
   for (let i = 0; i < 7; i++) {
@@ -102,7 +102,7 @@ test('over its bytes the cache drops the answers that are not asked for', async 
   assert.equal(await stage.askedOf(rpc('eth_call', [0])), 1)
 })
 
-test('identical calls that only a client can answer reach it once, unless they read its pool', async () => {
+test('identical forwarded calls reach the execution client once, unless they read its transaction pool', async () => {
   const client: Server = () => stage.clock.sleep(50).then(() => ({ result: [] }))
   await using stage = await openStage({
     replicas: [{ says: () => undefined }],
@@ -117,20 +117,20 @@ test('identical calls that only a client can answer reach it once, unless they r
   assert.deepEqual(stage.masters[0]?.asked.toSorted(), ['eth_getLogs', 'txpool_status', 'txpool_status'])
 })
 
-test('an answer that arrives after the head has moved is not kept for the new head', async () => {
+test('ResponseCache does not store a response that arrives after the head has moved', async () => {
   await using stage = await rig(() => undefined)
   stage.replica.answer = (body, { head }) => stage.clock.sleep(200).then(() => echoHead(body, head))
   const call = rpc('eth_getBalance')
   await stage.post(call)
   const slow = stage.begin(call)
   await stage.grow()
-  // The cache learns of the new head from the next call.
+  // The next call makes the cache notice the new head.
   await stage.post(rpc('eth_getCode'))
   assert.equal((await slow).json.result, 105)
   for (let i = 0; i < 3; i++) assert.equal((await stage.post(call)).json.result, 106)
 })
 
-test('identical forwarded calls share an answer only if they are pinned to the same block', async () => {
+test('identical forwarded calls are coalesced only if they are pinned to the same block', async () => {
   let asks = 0
   const forward = joinForwards(
     { ask: async () => ({ kind: 'result', json: String(++asks) }), askAll: async () => [] },
@@ -151,7 +151,7 @@ test('identical forwarded calls share an answer only if they are pinned to the s
   )
 })
 
-test('the cache is emptied while memory is short', async () => {
+test('ResponseCache is cleared under memory pressure', async () => {
   let isShort = false
   await using stage = await openStage({
     replicas: [{ says: () => ({ result: 'some' }) }],

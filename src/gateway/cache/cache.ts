@@ -1,10 +1,12 @@
 /**
- * Asks replicas once for identical calls at one head. A call that is under way takes on later callers, and the answer
- * to a repeated call is kept until the head moves. Each caller is first bound to the served head like any request.
+ * Response cache with request coalescing: identical calls at one head reach a replica only once. Later
+ * callers join a call that is in flight, and the response to a repeated call is cached until the head moves.
+ * Each caller is first bound to the served head, like any other request.
  *
- * Most calls never come again, and parsing them here would cost more than all hits save. So a first call only leaves
- * a fingerprint of its bytes (the "doorkeeper" of Einziger et al., TinyLFU, 2017). A fingerprint decides only whether
- * the call is parsed. Answers are shared by the parsed method and parameters alone.
+ * Most calls are never repeated, and parsing them here would cost more than all hits save. So the first
+ * occurrence only records a fingerprint of its bytes (the "doorkeeper" of Einziger et al., TinyLFU, 2017).
+ * The fingerprint only decides whether a call is parsed; responses are shared by parsed method and parameters
+ * alone.
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -24,7 +26,7 @@ import {
 const FINGERPRINTS = 16_384
 /** Longer parameters are sampled at even intervals. */
 const FINGERPRINT_BYTES_MAX = 512
-/** The objects of one entry. */
+/** Memory overhead of one entry. */
 const ENTRY_BYTES = 256
 const HIT = { source: 'cache' } as const
 const JOINED = { source: 'in_flight' } as const
@@ -47,15 +49,20 @@ export class AnswerCache {
   readonly #bytesMax: number
   readonly #parts: CacheParts
   readonly #seen = new Int32Array(FINGERPRINTS)
-  /** By fingerprint, like `#seen`. A Map that gains and loses an entry with each request costs more. */
+  /**
+   * In-flight calls, indexed by fingerprint like `#seen`. A Map with an insert and a delete per request is
+   * slower.
+   */
   readonly #flights = Array<UnderWay | undefined>(FINGERPRINTS).fill(undefined)
   #head: HeadContext | undefined
-  /** Each half has at most half of the bytes. When the young one is full, the old one is dropped. */
+  /**
+   * Two generations, each with at most half of the bytes. When the young one is full, the old one is dropped.
+   */
   #young = new Map<string, SharedAnswer>()
   #old = new Map<string, SharedAnswer>()
   #youngBytes = 0
 
-  /** @param bytesMax 0 passes every call on */
+  /** @param bytesMax 0 disables the cache */
   constructor(bytesMax: number, parts: CacheParts) {
     this.#bytesMax = bytesMax
     this.#parts = parts
@@ -66,7 +73,10 @@ export class AnswerCache {
     this.#old.clear()
   }
 
-  /** As `Router.ask`. */
+  /**
+   * Serves a call from the cache or from an identical call in flight, and otherwise passes it to
+   * `Router.route`.
+   */
   ask(asked: Glance, asking: Asking): Routed | Promise<Routed> {
     const { router } = this.#parts
     const head = asked.batch || this.#bytesMax === 0 ? undefined : router.boundNow(asking)
@@ -84,7 +94,7 @@ export class AnswerCache {
     const kept = this.#find(call.key)
     if (kept !== undefined) {
       this.#parts.metrics.cacheHits.add(1, HIT)
-      asking.asker.explain?.(`from the cache, as ${kept.from.member.name} answered at this head`)
+      asking.asker.explain?.(`from the cache, served by ${kept.from.member.name} at this head`)
       return answerFor(call, kept, head)
     }
     if (first === undefined) return this.#fly(print, { body: asked.body, call }, asking)
@@ -118,11 +128,14 @@ export class AnswerCache {
     if (shared === 'left') return { kind: 'late' }
     if (shared === undefined || !isSameHead(shared.head, head)) return this.#parts.router.ask(body, asking)
     this.#parts.metrics.cacheHits.add(1, JOINED)
-    asking.asker.explain?.(`joined the same call, under way at ${shared.from.member.name}`)
+    asking.asker.explain?.(`joined an identical call in flight at ${shared.from.member.name}`)
     return answerFor(call, shared, head)
   }
 
-  /** A cached answer is valid while its replica can be asked and still names the same verified block. */
+  /**
+   * Returns a cached response, which is valid while its replica is routable and still reports the same
+   * verified block.
+   */
   #find(key: string): SharedAnswer | undefined {
     const young = this.#young.get(key)
     const kept = young ?? this.#old.get(key)
@@ -133,7 +146,7 @@ export class AnswerCache {
   }
 
   #keep(key: string, shared: SharedAnswer): void {
-    // A text may take two bytes a character.
+    // A string may take two bytes per character.
     const bytes =
       ENTRY_BYTES + 2 * key.length + (typeof shared.rest === 'string' ? 2 : 1) * shared.rest.length
     if (bytes > this.#bytesMax / 2) return
@@ -163,7 +176,9 @@ function isSameHead(a: HeadContext, b: HeadContext | undefined): boolean {
 const OPEN = '['.charCodeAt(0)
 const CLOSE = ']'.charCodeAt(0)
 
-/** 30 bits of the head, the method and the bytes between the outermost brackets. These leave out the id. */
+/**
+ * Hashes the head, the method and the bytes between the outermost brackets, which exclude the id, to 30 bits.
+ */
 function fingerprint({ body, nameHash }: Glance, { position }: HeadContext): number {
   let from = 0
   let to = body.length - 1

@@ -1,7 +1,13 @@
-/** A call under way, for all callers that wait for it. It is cancelled only when the last one has left. */
+/**
+ * Request coalescing (single flight): one in-flight call that several callers wait for. It is cancelled only
+ * when the last caller has disconnected.
+ */
 import type { Asker } from '#link/requests.ts'
 
-/** Undefined: the caller must ask for itself. */
+/**
+ * What a joined caller receives: the shared result, undefined if it must send its own request, or `left` if
+ * it was aborted.
+ */
 type Landing<T> = T | undefined | 'left'
 
 interface Caller<T> {
@@ -12,7 +18,7 @@ interface Caller<T> {
 export class Flight<T> implements Asker {
   readonly #first: Asker
   #joined: Set<Caller<T>> | undefined
-  /** Signals are costly to create, so callers are watched only once the answer is slow. */
+  /** Abort signals are expensive to create, so callers are watched only once the response is slow. */
   #watched: { readonly all: AbortController; readonly listeners: Map<Caller<T>, () => void> } | undefined
 
   constructor(first: Asker) {
@@ -60,7 +66,7 @@ export class Flight<T> implements Asker {
         listeners.delete(caller)
         this.#joined?.delete(caller)
         caller.settle?.('left')
-        if (listeners.size === 0) all.abort('all callers have left')
+        if (listeners.size === 0) all.abort('all callers have disconnected')
       }
       listeners.set(caller, leave)
       caller.asker.signal.addEventListener('abort', leave)

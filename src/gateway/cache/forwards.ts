@@ -1,4 +1,7 @@
-/** Identical calls to masters and upstreams that overlap are made once. Nothing is kept, because no such answer is proven. */
+/**
+ * Coalesces identical concurrent calls to masters and upstreams. Their responses are unproven, so none is
+ * cached.
+ */
 import type { Forwarded } from '#gateway/forward/ask-master.ts'
 import type { Forward } from '#gateway/forward/forward.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
@@ -9,7 +12,7 @@ export function joinForwards(forward: Forward, metrics: GatewayMetrics): Forward
   return {
     askAll: forward.askAll,
     async ask(call, limits) {
-      // Only a call that is pinned to a block: a later read of a pool must see a later transaction.
+      // Coalesce only calls that are pinned to a block: a later read of the pool must see later transactions.
       const key =
         call.held === true || call.at !== undefined
           ? JSON.stringify([call.method, call.params, call.at])
@@ -21,7 +24,7 @@ export function joinForwards(forward: Forward, metrics: GatewayMetrics): Forward
         if (landing === 'left') return undefined
         if (landing === undefined) return forward.ask(call, limits)
         metrics.cacheHits.add(1, { source: 'in_flight' })
-        limits.asker.explain?.('joined the same call, under way outside the replicas')
+        limits.asker.explain?.('joined an identical forwarded call in flight')
         return landing
       }
       const flight = new Flight<Forwarded>(limits.asker)

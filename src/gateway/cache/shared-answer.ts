@@ -1,4 +1,7 @@
-/** Which calls are identical, and the part of an answer that they share: all of it but the id. */
+/**
+ * Cache keys and cache entries: decides which calls are identical, and extracts the part of a response that
+ * they can share, which is everything but the id.
+ */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { joinParts, utf8 } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
@@ -19,18 +22,21 @@ export interface KeyedCall {
 export interface SharedAnswer {
   /** The response object after its id. */
   readonly rest: string | Uint8Array
-  /** The head alone decides this answer, so later callers may get it too. */
+  /** True if the response depends on the head alone, so that later callers may receive it too. */
   readonly isLasting: boolean
   readonly head: HeadContext
   readonly verifiedNumber: number | undefined
   readonly from: Link
-  /** The verified block in the replica's status at that time. */
+  /** The verified block number in the replica's status when it responded. */
   readonly verifiedThen: number | undefined
 }
 
 const TELLING_CHARACTERS = 32
 
-/** Undefined for a body that is not one read of the chain. Methods that are never forwarded describe the replica. */
+/**
+ * Computes the cache key of a body, or returns undefined unless it is a single chain read. Methods that are
+ * never forwarded describe the replica itself, so they are excluded.
+ */
 export function keyedCall(body: Uint8Array): KeyedCall | undefined {
   const read = readBody(body)
   const item = read.kind === 'calls' && !read.batch ? read.items[0] : undefined
@@ -41,14 +47,18 @@ export function keyedCall(body: Uint8Array): KeyedCall | undefined {
   return { method, key: `${method} ${JSON.stringify(params)}`, start: `{"jsonrpc":"2.0","id":${idText}` }
 }
 
-/** JSON.stringify writes 1e400 as null and -0 as 0, so different calls would get one key. */
+/**
+ * Checks that a value survives JSON.stringify, which writes 1e400 as null and -0 as 0. Otherwise different
+ * calls would get the same key.
+ */
 function isExact(value: unknown): boolean {
   if (typeof value === 'number') return Number.isFinite(value) && !Object.is(value, -0)
   return typeof value !== 'object' || value === null || Object.values(value).every(isExact)
 }
 
 /**
- * A copy, because the answer's memory is lent. Undefined for a stream, and if another attempt may do better.
+ * Copies a response for sharing, because its buffer is only borrowed. Returns undefined for a streamed
+ * response, and for an error that a retry may avoid.
  */
 export function share({ method, start }: KeyedCall, routed: Routed): SharedAnswer | undefined {
   if (routed.kind !== 'answer' || routed.answer.block === undefined) return undefined
@@ -58,7 +68,7 @@ export function share({ method, start }: KeyedCall, routed: Routed): SharedAnswe
   const told = typeof rest === 'string' ? rest : String.fromCharCode(...rest.subarray(0, TELLING_CHARACTERS))
   const failsWith = (code: number): boolean => told.startsWith(`,"error":{"code":${code},`)
   if ([CODE.limit, CODE.timeout, CODE.internal].some(failsWith)) return undefined
-  // A block that is absent now is waited for as soon as a master announces it.
+  // Do not cache a missing block: once a master announces it, requests for it wait instead.
   const mayCome = told === ',"result":null}' && method !== 'eth_getTransactionReceipt'
   const isLasting = told.startsWith(',"result":') ? !mayCome : failsWith(CODE.reverted)
   return {
@@ -73,7 +83,7 @@ export function share({ method, start }: KeyedCall, routed: Routed): SharedAnswe
 
 function restOf(item: AnswerItem | undefined, start: string): string | Uint8Array | undefined {
   if (item?.kind === 'answered') return item.json.slice(start.length)
-  // Not a view, which would keep a long id in memory.
+  // Copy the bytes, because a view would keep a long id in memory.
   return item?.kind === 'encoded' ? joinParts(item.parts).slice(utf8(start).length) : undefined
 }
 

@@ -18,7 +18,7 @@ const FORK = 150
 
 const placeAt = (number: number, switches = 0) => headAt(indexOf(switches, number), block(number))
 
-/** A poll at a gateway that has served these heads. It gives the numbers of blocks, removed ones negative. */
+/** Polls a gateway that has served these heads. A poll returns block numbers, negative for removed blocks. */
 function gatewayWith(served: readonly ReturnType<typeof placeAt>[], logCharacters = 0) {
   const heads = createServedHeads()
   for (const head of served) heads.served(head)
@@ -50,18 +50,18 @@ for (const [before, now] of [
   [1, 0],
   [0, 1],
 ] as const)
-  test(`a filter from a front with ${before} switches goes on at a gateway that counts ${now}`, async () => {
+  test(`a filter from a gateway group with ${before} feed switches continues at a gateway that counts ${now}`, async () => {
     const poll = gatewayWith(numbers(100, 105).map((number) => placeAt(number, now)))
     assert.deepEqual((await poll(placeAt(103, before))).told, [104, 105])
     assert.deepEqual((await poll(placeAt(106, before))).told, [])
   })
 
-test('a filter hears at once that the head has stepped down', async () => {
+test('a filter reports at once that the head has moved to a lower block', async () => {
   const poll = gatewayWith([placeAt(104), placeAt(105), headAt(106, block(103))])
   assert.deepEqual((await poll(placeAt(105))).told, [-104, -105])
 })
 
-test('the logs of the blocks from before the start of a gateway come in parts, which any gateway continues', async () => {
+test('logs from before a gateway started are returned in pages, which any gateway can continue', async () => {
   const logCharacters = gatewayLimits.filterChangesBytesMax.value / 64
   const first = await gatewayWith([placeAt(300)], logCharacters)(placeAt(100))
   assert.deepEqual(first.told, numbers(101, 164))
@@ -71,7 +71,7 @@ test('the logs of the blocks from before the start of a gateway come in parts, w
   }
 })
 
-test('a long answer that crosses a reorganisation never leads back to the old branch', async () => {
+test('a paged response that crosses a reorg never returns to the old branch', async () => {
   const served = [...numbers(FORK, 200).map((number) => placeAt(number)), headAt(201, block(201, 1))]
   const poll = gatewayWith(served, gatewayLimits.filterChangesBytesMax.value / 64)
   const first = await poll(placeAt(200))
@@ -79,7 +79,7 @@ test('a long answer that crosses a reorganisation never leads back to the old br
   assert.deepEqual(told, [...numbers(151, 200).map((number) => -number), ...numbers(151, 201)])
 })
 
-test('a backlog of a few large blocks comes in parts too', async () => {
+test('a backlog of a few large blocks is paged too', async () => {
   const served = numbers(100, 110).map((number) => placeAt(number))
   const poll = gatewayWith(served, gatewayLimits.filterChangesBytesMax.value / 4)
   const parts: number[][] = []

@@ -1,7 +1,7 @@
 /**
- * What has changed for the reader of a filter since its last answer. Nothing is kept per filter. Blocks
- * follow from the moves of the served head, logs from those blocks. Transactions come from one list that the
- * gateway keeps for all filters.
+ * Computes the result of `eth_getFilterChanges`: what has changed since a filter's last poll. No changes are
+ * buffered per filter. Blocks are derived from the history of served heads, and logs from those blocks.
+ * Pending transactions come from one list that all filters share.
  */
 import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import type { AskBody } from '#rpc/subscriptions/read-block.ts'
@@ -13,19 +13,19 @@ import { type LogWishes, readLogs } from './read-logs.ts'
 import type { ServedHeads } from './served-heads.ts'
 
 export const ANSWER_CHARACTERS_MAX = gatewayLimits.filterChangesBytesMax.value
-/** Blocks that one body asks for. */
+/** Blocks whose logs are requested in one batch. */
 const BLOCKS_AT_ONCE = 64
 
 export interface Changes {
-  /** JSON texts, each of one element or of several with commas between them. */
+  /** JSON fragments, each with one element or with several comma-separated elements. */
   readonly texts: readonly string[]
-  /** Where the next answer begins. */
+  /** The position from which the next poll continues. */
   readonly end: ServedPlace
-  /** The pending transactions from the first one that is left for the next answer. */
+  /** The pending transactions that remain for the next poll. */
   readonly left?: readonly { readonly atMs: number }[]
 }
 
-/** From the end of the last answer to the head of this request. */
+/** The range from the end of the last response to the head of this request. */
 type Stretch = Readonly<Record<'from' | 'until', ServedPlace>>
 
 export interface ChangesParts {
@@ -34,7 +34,9 @@ export interface ChangesParts {
   readonly ask: AskBody
 }
 
-/** Hashes of the blocks that became the head. Undefined if the way to a later head is unknown. */
+/**
+ * Returns the hashes of the blocks that became the head, or undefined if the path to a later head is unknown.
+ */
 export async function blockChanges(
   { from, until }: Stretch,
   { heads, events }: ChangesParts,
@@ -51,7 +53,9 @@ export async function blockChanges(
 }
 
 /**
- * Logs that were added or removed. Undefined as above, or if a removed block cannot be read.
+ * Returns the logs that were added or removed, or undefined if the path to a later head is unknown or a
+ * removed block cannot be read.
+ *
  * @throws RpcFailure
  */
 export async function logChanges(
@@ -95,12 +99,16 @@ export async function logChanges(
   return { texts, end }
 }
 
-/** `end` is where the next answer begins if this one ends with that block; undefined if it may not end there. */
+/**
+ * A block change with the cursor for the next poll if the response ends at this block. `end` is undefined if
+ * it may not end here.
+ */
 type Step = BlockChange & { readonly end: ServedPlace | undefined }
 
 /**
- * One way may have thousands of blocks, such as those from before this gateway's start. An answer does not end at
- * the height of the way's start or below, because the next one would lead back along the old branch.
+ * Returns a cursor inside the path between two heads, which may span thousands of blocks, such as those from
+ * before this gateway started. A response never ends at or below the path's starting height, because the next
+ * one would go back along the old branch.
  */
 function within({ position, head }: ServedPlace, { block, isRemoved }: BlockChange): ServedPlace | undefined {
   return isRemoved || block.number <= head.number ? undefined : { position, head: block }

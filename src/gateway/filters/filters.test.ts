@@ -30,8 +30,8 @@ type Response = {
 }
 
 /**
- * Gateways in front of three replicas, whose blocks have one log each, and a master whose client announces
- * transactions.
+ * Starts gateways in front of three replicas, whose blocks have one log each, and a master whose execution
+ * client announces transactions.
  */
 async function rig() {
   const clock = createVirtualClock()
@@ -56,7 +56,7 @@ async function rig() {
   }
   const replicas: StubReplica[] = []
   for (const address of addresses) replicas.push(await startReplica(address))
-  /** The served head moves to `next`. */
+  /** Moves the served head to `next`. */
   const move = async (
     next: BlockRef,
     change: Omit<HeadChange, 'added'> & { added?: BlockRef[] },
@@ -121,7 +121,7 @@ class User {
     this.#scope = scope
     this.#clock = clock
   }
-  /** @param isSent false if the user goes away before the answer */
+  /** @param isSent false if the caller disconnects before the response */
   call(method: string, params: readonly unknown[] = [], isSent = true): Promise<Response> {
     return this.post({ jsonrpc: '2.0', id: 7, method, params }, isSent)
   }
@@ -139,7 +139,7 @@ class User {
     await this.#clock.advance(5)
     return JSON.parse(fromUtf8(wholeBody(response))) as R
   }
-  /** Numbers of the blocks whose hashes or logs came, removed ones negative. */
+  /** Returns the numbers of the blocks whose hashes or logs were reported, negative for removed blocks. */
   async poll(id: unknown, isSent = true): Promise<number[]> {
     const { result, error } = await this.call('eth_getFilterChanges', [id], isSent)
     if (error !== undefined) throw new Error(error.message)
@@ -153,7 +153,7 @@ class User {
   }
 }
 
-test('a filter tells each change once, also one that came and went between two polls', async () => {
+test('a filter reports each change once, including one that was reverted between two polls', async () => {
   const { open, grow, move, head } = await rig()
   const user = await open()
   const blocks = (await user.call('eth_newBlockFilter')).result
@@ -182,7 +182,7 @@ test('a filter tells each change once, also one that came and went between two p
   await user.close()
 })
 
-test('a batch that polls one filter twice gets each change once', async () => {
+test('a batch that polls one filter twice returns each change once', async () => {
   const { open, grow } = await rig()
   const user = await open()
   const id = (await user.call('eth_newFilter', [{}])).result
@@ -203,7 +203,7 @@ test('a batch that polls one filter twice gets each change once', async () => {
   await user.close()
 })
 
-test('an answer that never left comes again, and one that did does not', async () => {
+test('a filter repeats its changes only if the response was never sent', async () => {
   const { open, grow } = await rig()
   const user = await open()
   const id = (await user.call('eth_newFilter', [{}])).result
@@ -215,7 +215,7 @@ test('an answer that never left comes again, and one that did does not', async (
   await user.close()
 })
 
-test('a filter outlives its gateway and a replica, and two gateways know where its reader is', async () => {
+test('a filter survives the loss of its gateway and of a replica, and two gateways share its cursor', async () => {
   const { open, grow, replicas, startReplica, addresses } = await rig()
   const first = await open()
   const id = (await first.call('eth_newFilter', [{}])).result
@@ -242,7 +242,7 @@ test('a filter outlives its gateway and a replica, and two gateways know where i
   await third.close()
 })
 
-test('a filter of pending transactions misses none while its gateway is replaced', async () => {
+test('a pending-transaction filter misses nothing while its gateway is replaced', async () => {
   const { open, announce } = await rig()
   const first = await open()
   const id = (await first.call('eth_newPendingTransactionFilter')).result
@@ -264,7 +264,7 @@ test('a filter of pending transactions misses none while its gateway is replaced
   await second.close()
 })
 
-test('a filter of whole pending transactions loses none while no master answers', async () => {
+test('a filter for full pending transactions loses none while no master responds', async () => {
   const { open, announce, master } = await rig()
   const user = await open()
   const id = (await user.call('eth_newPendingTransactionFilter', [true])).result
@@ -277,7 +277,7 @@ test('a filter of whole pending transactions loses none while no master answers'
   await user.close()
 })
 
-test('a long list of whole pending transactions comes in parts', async () => {
+test('a long list of full pending transactions is returned in pages', async () => {
   const { open, announce, master } = await rig()
   master.answer = (_, [hash]) => ({ result: { hash, input: 'f'.repeat(300_000) } })
   const user = await open()
@@ -298,7 +298,7 @@ test('a long list of whole pending transactions comes in parts', async () => {
   await user.close()
 })
 
-test('changes end at the head of their request, though the head moves while they are read', async () => {
+test('filter changes end at the head of their request, even if the head moves during the read', async () => {
   const { open, grow } = await rig()
   const user = await open()
   const { result: id } = await user.call('eth_newBlockFilter')
@@ -307,14 +307,14 @@ test('changes end at the head of their request, though the head moves while they
 })
 
 const LACKING: Readonly<Record<string, AnswerItem>> = {
-  'do not know a block': {
+  'report a block as unknown': {
     kind: 'answered',
     json: '{"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"unknown block"}}',
   },
-  'leave a block to a client': { kind: 'forward', request: '{}', otherwise: '{}' },
+  'refer a block to an execution client': { kind: 'forward', request: '{}', otherwise: '{}' },
 }
 
-/** Replicas answer each body with this one item, until the returned function is called. */
+/** Makes the replicas respond to every body with this item, until the returned function is called. */
 function answerAll(replicas: readonly StubReplica[], item: AnswerItem): () => void {
   const answers = replicas.map(({ answer }) => answer)
   for (const replica of replicas)
@@ -323,7 +323,7 @@ function answerAll(replicas: readonly StubReplica[], item: AnswerItem): () => vo
 }
 
 for (const [lack, item] of Object.entries(LACKING)) {
-  test(`a filter keeps its place while replicas ${lack}`, async () => {
+  test(`a filter keeps its cursor while replicas ${lack}`, async () => {
     const { open, grow, replicas } = await rig()
     const user = await open()
     const { result: id } = await user.call('eth_newFilter', [{}])
@@ -335,7 +335,7 @@ for (const [lack, item] of Object.entries(LACKING)) {
     await user.close()
   })
 
-  test(`a filter ends if replicas ${lack} for a minute after its first failed poll`, async () => {
+  test(`a filter is uninstalled if replicas ${lack} for a minute after its first failed poll`, async () => {
     const { open, grow, replicas, clock } = await rig()
     const user = await open()
     const { result: id } = await user.call('eth_newFilter', [{}])
@@ -353,12 +353,12 @@ for (const [lack, item] of Object.entries(LACKING)) {
   })
 }
 
-test('a filter keeps its place while a header cannot be read', async () => {
+test('a filter keeps its cursor while a header cannot be read', async () => {
   const { open, replicas, clock } = await rig()
   const user = await open()
   const { result: id } = await user.call('eth_newBlockFilter')
   answerAll(replicas, { kind: 'retry', json: '{}' })
-  // No move tells the way to this head, so the gateway needs its header.
+  // No head move describes the path to this head, so the gateway needs its header.
   for (const replica of replicas) replica.apply(headAt(6, block(106)))
   await clock.advance(150)
   const [failed] = await Promise.all([user.call('eth_getFilterChanges', [id]), clock.advance(35_000)])
@@ -369,7 +369,7 @@ test('a filter keeps its place while a header cannot be read', async () => {
   await user.close()
 })
 
-test('a filter of logs tells only of the blocks from its fromBlock to its toBlock', async () => {
+test('a log filter reports only the blocks from its fromBlock to its toBlock', async () => {
   const { open, grow } = await rig()
   const user = await open()
   const { result: id } = await user.call('eth_newFilter', [{ fromBlock: '0x6b', toBlock: '0x6c' }])
@@ -378,7 +378,7 @@ test('a filter of logs tells only of the blocks from its fromBlock to its toBloc
   await user.close()
 })
 
-test('a gateway that cannot ask the holders of a filter does not say that the filter is gone', async () => {
+test('a gateway that cannot reach the replicas that store a filter does not report it as not found', async () => {
   const { open, replicas, clock } = await rig()
   const [first, second] = [await open(), await open()]
   const { result: id } = await first.call('eth_newBlockFilter')

@@ -1,7 +1,10 @@
 /**
- * Polled filters (docs/subscriptions.md). A filter outlives its gateway: replicas hold its record with the place where the next answer
- * begins. They hold it before an answer leaves, and hear of the answer's end once the user's connection has taken it. So after a failure
- * a change may come twice, but none is lost. What the gateway itself knows of a filter only saves questions.
+ * Polling filters: `eth_newFilter`, `eth_getFilterChanges` and related methods (docs/subscriptions.md).
+ *
+ * A filter survives its gateway, because replicas store its record, including the cursor for the next poll.
+ * The record is stored before a response is sent, and its cursor advances only after the response was written
+ * to the caller's connection. So after a failure a change may be delivered twice, but none is lost. The
+ * gateway's own copy of a filter is only a cache.
  */
 import { randomId } from '#rpc/subscriptions/socket/socket-subscriptions.ts'
 import type { FilterRecord } from '#link/filter-records.ts'
@@ -26,14 +29,14 @@ import type { KnownFilter, KnownFilters, Place } from './known-filters.ts'
 import type { FilterRecords } from './records.ts'
 import type { LogWishes } from './read-logs.ts'
 
-/** Gateways hear of one transaction at different times. */
+/** Margin for gateways that receive the same transaction at different times. */
 const LATE_MS_MAX = 1_000
 /** How long a filter survives while no replica has the block it needs. Longer than a replica restart. */
 const STALLED_TIMEOUT_MS = 60_000
 const ID = /^0x[1-9a-f][0-9a-f]{0,31}$/
 
 export interface FilterLimits {
-  /** The head of the whole body; undefined if there is none in time. */
+  /** Resolves to the head that the whole body is bound to, or to undefined if none is available in time. */
   readonly bound: () => Promise<ServedPlace | undefined>
   readonly untilMs: number
   readonly asker: Asker
@@ -48,7 +51,7 @@ export interface FiltersParts extends ChangesParts {
   readonly random: Random
 }
 
-/** Every method throws RpcFailure. */
+/** Installs, polls and uninstalls filters. Every method may throw RpcFailure. */
 export class Filters {
   readonly #parts: FiltersParts
 
@@ -56,7 +59,7 @@ export class Filters {
     this.#parts = parts
   }
 
-  /** @returns the id of the new filter */
+  /** Installs a filter and returns its id. */
   async make(method: string, params: unknown, { bound, asker }: FilterLimits): Promise<string> {
     const { known, records, pending, random } = this.#parts
     const wanted = wantedBy(method, params)
@@ -76,7 +79,7 @@ export class Filters {
     }
   }
 
-  /** @returns whether there was such a filter */
+  /** Uninstalls a filter and returns whether it existed. */
   async end(params: unknown, { asker }: FilterLimits): Promise<boolean> {
     const [id] = readParams(params, subscriptionId)
     this.#parts.known.drop(id)
@@ -85,24 +88,27 @@ export class Filters {
     return ended
   }
 
-  /** The criteria of a filter of logs, as its user gave them. */
+  /** Returns the criteria of a log filter, as its caller specified them. */
   async criteria(params: unknown, { asker }: Pick<FilterLimits, 'asker'>): Promise<unknown> {
     const { kind, param } = await this.#find(readParams(params, subscriptionId)[0], asker)
     if (kind !== 'logs') throw notFound()
     return param
   }
 
-  /** The changes as a JSON text. `sent` is to be called once the user's connection has taken them. */
+  /**
+   * Returns the changes since the last poll as JSON. Call `sent` once they were written to the caller's
+   * connection.
+   */
   async changes(params: unknown, limits: FilterLimits): Promise<{ json: string; sent: () => void }> {
     const { known, records } = this.#parts
     const [id] = readParams(params, subscriptionId)
     const filter = await this.#find(id, limits.asker)
-    // A gateway without a read grant cannot know that nothing has changed.
+    // Without a read lease, a gateway cannot be sure that nothing has changed.
     const at = await limits.bound()
     if (at === undefined) throw tryAgain()
     const held = await records.keep(id, this.#record(filter), limits.asker)
     if (held === 'unknown') throw tryAgain()
-    // Another gateway has answered meanwhile.
+    // Another gateway has served a poll in the meantime.
     if (held !== 'ended' && held.reads > filter.reads)
       Object.assign(filter, { reads: held.reads, place: this.#placeOf(held) })
     const place = this.#placeNow(filter.place.from, filter.place.sinceMs)
@@ -116,13 +122,13 @@ export class Filters {
     return {
       json: `[${changes.texts.join(',')}]`,
       sent: () => {
-        if (reads <= filter.reads) return // two polls at once had the same changes
+        if (reads <= filter.reads) return // two concurrent polls returned the same changes
         const { left = [] } = changes
         const transaction = place.transaction - left.length
-        // Other gateways know the place only by its time.
+        // Other gateways can locate this cursor only by its time.
         const atMs = left.reduce((first, each) => Math.min(first, each.atMs), place.atMs)
         Object.assign(filter, { reads, place: { ...place, from: changes.end, transaction, atMs } })
-        // Not the user's signal: replicas hear of it also when the user has gone.
+        // Use a fresh signal, so that the replicas are updated even if the caller has disconnected.
         void records.keep(id, this.#record(filter), new AbortController())
       },
     }
@@ -138,26 +144,26 @@ export class Filters {
     const { kind, param, reads } = record
     const found = known.get(id) ?? { kind, param, reads, place: this.#placeOf(record) }
     known.put(id, found)
-    await pending.begun() // masters tell again what was announced meanwhile
+    await pending.begun() // masters replay what was announced in the meantime
     return found
   }
 
   /**
-   * A block that no replica shows now may be on one that is away, so the filter stays. But the block may be gone for
-   * good, as after a rebase, and a user makes a new filter only after `filter not found`. The gateway cannot tell
-   * the two cases apart, so the wait is short.
+   * Handles a block that no reachable replica has. It may be on a replica that is down, so the filter is kept
+   * at first. But it may also be lost permanently, as after a rebase, and callers create a new filter only
+   * after `filter not found`. The gateway cannot distinguish the two cases, so the grace period is short.
    */
   async #unreadable(id: string, { place }: KnownFilter, asker: Asker): Promise<Error> {
     const { known, records, clock } = this.#parts
     place.stuckAtMs ??= clock.nowMs()
     if (clock.nowMs() - place.stuckAtMs < STALLED_TIMEOUT_MS)
-      return failed('limit', 'no replica has shown a block that this filter needs, try again')
+      return failed('limit', 'a block that this filter needs is not available from any replica, try again')
     known.drop(id)
     await records.end(id, asker)
     return notFound()
   }
 
-  /** Undefined if a block between the two places could not be read. */
+  /** Reads the changes up to `until`. Returns undefined if a block in that range could not be read. */
   async #read(
     { kind, param, place }: KnownFilter,
     until: ServedPlace,
@@ -187,7 +193,7 @@ export class Filters {
     return { from, atMs: clock.nowMs(), transaction: pending.end(), sinceMs }
   }
 
-  /** The place in a record that another gateway has written. */
+  /** Restores the cursor from a record that another gateway has written. */
   #placeOf({ from, ageMs }: FilterRecord): Place {
     const atMs = this.#parts.clock.nowMs() - ageMs
     return { from, atMs, transaction: 0, sinceMs: atMs - LATE_MS_MAX }
@@ -215,5 +221,5 @@ function notFound(): Error {
 }
 
 function tryAgain(): Error {
-  return failed('limit', 'too few replicas can be asked about this filter now, try again')
+  return failed('limit', 'too few replicas are reachable to look up or store this filter, try again')
 }

@@ -12,12 +12,12 @@ function knowing(params: readonly unknown[]): KnownFilters {
   return known
 }
 
-test('over the limit of known filters the oldest is forgotten', () => {
+test('FilterCache evicts the oldest filter when it holds too many', () => {
   const known = knowing(Array(KNOWN_MAX + 1).fill({}))
   assert.deepEqual([known.get('0')?.kind, known.get('1')?.kind], [undefined, 'logs'])
 })
 
-test('over the limit of characters of criteria the oldest filter is forgotten', () => {
+test('FilterCache evicts the oldest filter when the criteria exceed their size limit', () => {
   const half = 'x'.repeat(CHARACTERS_MAX / 2)
   const known = knowing([half, half])
   assert.deepEqual([known.get('0')?.kind, known.get('1')?.kind], [undefined, 'logs'])

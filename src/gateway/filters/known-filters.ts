@@ -1,4 +1,7 @@
-/** What this gateway knows of filters: above all where the next answer of each begins. Replicas know it too. */
+/**
+ * The gateway's LRU cache of polling filters and their cursors. The shared copy is stored on replicas
+ * (`records.ts`).
+ */
 import { LRUCache } from 'lru-cache'
 import type { FilterRecord } from '#link/filter-records.ts'
 import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
@@ -13,13 +16,13 @@ export const CHARACTERS_MAX = 32 * 1024 * 1024
 const UNREAD_MS_MAX = gatewayLimits.filterTimeoutMs.value
 export interface Place {
   readonly from: ServedPlace
-  /** When the answer that ended here was made. */
+  /** When the response that ended at this cursor was built. */
   readonly atMs: number
-  /** The first kept transaction after this place. */
+  /** Index of the first pending transaction after this cursor. */
   readonly transaction: number
-  /** Transactions that were announced before are not for this reader. */
+  /** Transactions announced before this time are not reported to this filter. */
   readonly sinceMs: number
-  /** When this gateway first failed to read a block after this place. */
+  /** When this gateway first failed to read a block after this cursor. */
   stuckAtMs?: number
 }
 
@@ -50,7 +53,7 @@ export class KnownFilters {
     this.#clock = parts.clock
   }
 
-  /** Undefined also for a filter that was not read for too long. */
+  /** Returns a filter and marks it as polled. Returns undefined if it is not cached or has expired. */
   get(id: string): KnownFilter | undefined {
     this.sweep()
     const kept = this.#filters.get(id)
@@ -69,7 +72,7 @@ export class KnownFilters {
     this.#filters.delete(id)
   }
 
-  /** Drops filters that were not read for too long. */
+  /** Evicts expired filters, and the least recently polled ones while the cache is over its limits. */
   sweep(): void {
     for (;;) {
       const [oldest] = this.#filters.rvalues()

@@ -6,7 +6,7 @@ import { readBody } from '#rpc/envelope.ts'
 import { errorText, resultText } from '#rpc/errors.ts'
 import { readLogs } from './read-logs.ts'
 
-test('a filter with thousands of topics is read in bodies that a replica accepts', async () => {
+test('readLogs splits a filter with thousands of topics into bodies that a replica accepts', async () => {
   const blocks = Array.from({ length: 64 }, (_, number) => ({
     block: { number, hash: `0x${number}` as BlockHash },
     isRemoved: false,
@@ -35,7 +35,7 @@ test('a filter with thousands of topics is read in bodies that a replica accepts
   )
 })
 
-test('criteria count in every spelling that geth takes', async () => {
+test('readLogs applies criteria in every spelling that geth accepts', async () => {
   const blocks = [{ block: { number: 1, hash: '0x1' as BlockHash }, isRemoved: false }]
   await readLogs(
     blocks,
@@ -52,7 +52,7 @@ test('criteria count in every spelling that geth takes', async () => {
   )
 })
 
-test('an unknown block is asked for with the same object, so that another replica gets it', async () => {
+test('readLogs retries an unknown block with the same body object, so that it goes to another replica', async () => {
   const blocks = [{ block: { number: 1, hash: '0x1' as BlockHash }, isRemoved: true }]
   const json = errorText('1', { code: -32000, message: 'unknown block' })
   const bodies: Uint8Array[] = []

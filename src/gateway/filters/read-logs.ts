@@ -1,4 +1,7 @@
-/** Reads the logs of blocks that were added or removed. Replicas match them, so only wanted logs travel. */
+/**
+ * Reads the logs of added or removed blocks for a filter. Replicas apply the criteria, so only matching logs
+ * are transferred.
+ */
 import type { AskBody } from '#rpc/subscriptions/read-block.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { collectBody } from '#io/net/http.ts'
@@ -7,16 +10,18 @@ import type { Answer, AnswerItem } from '#rpc/answer.ts'
 import { writtenFilter } from '#rpc/decode/filter.ts'
 import { CODE, failed, type RpcError, RpcFailure } from '#rpc/errors.ts'
 
-/** A replica that came after a reorganisation has no removed blocks, but another one may. */
+/** A replica that started after a reorg lacks the removed blocks, but another replica may have them. */
 const ATTEMPTS_MAX = 4
 const UNKNOWN_BLOCK = 'unknown block'
 
-/** Addresses and topics as the user gave them. */
+/** Addresses and topics as the caller specified them. */
 export type LogWishes = Readonly<Record<string, unknown>>
 
 /**
- * The JSON text of each block's logs, without its brackets. Undefined if the replicas that were asked lack a block.
- * @throws RpcFailure -32005 if no replica can answer now, and the replica's own
+ * Returns the matching logs of each block as a JSON array without its brackets, or undefined if the queried
+ * replicas lack a block.
+ *
+ * @throws RpcFailure -32005 if no replica is available, or the replica's own error
  */
 export async function readLogs(
   blocks: readonly BlockChange[],
@@ -57,12 +62,13 @@ async function listsIn(
 ): Promise<readonly string[]> {
   if (answer === undefined) throw tryAgain()
   try {
-    // One error for all: with criteria of thousands of values, the body is over a limit.
-    if (answer.items.length !== blocks.length) throw failed('tooLarge', 'too many blocks at once')
+    // A single error for the whole batch means that it exceeded a limit, as with criteria of thousands of
+    // values.
+    if (answer.items.length !== blocks.length) throw failed('tooLarge', 'too many blocks in one batch')
     const lists = []
     for (const [i, item] of answer.items.entries()) {
       const text = (await listIn(item)).slice(1, -1)
-      // All text in a log is hex, so this is the field.
+      // All values in a log are hex, so this text can only be the `removed` field.
       lists.push(blocks[i]?.isRemoved ? text.replaceAll('"removed":false', '"removed":true') : text)
     }
     return lists
@@ -73,7 +79,7 @@ async function listsIn(
 
 /** @throws RpcFailure */
 async function listIn(item: AnswerItem): Promise<string> {
-  // A replica without the oldest blocks leaves a hash that it does not know to a client.
+  // A replica that lacks the oldest blocks refers an unknown hash to an execution client.
   if (item.kind === 'forward') throw failed('server', UNKNOWN_BLOCK)
   if (item.kind === 'retry' || item.kind === 'silent') throw tryAgain()
   const body = item.kind === 'answered' ? item.json : item.kind === 'encoded' ? item.parts : item.stream
@@ -84,5 +90,5 @@ async function listIn(item: AnswerItem): Promise<string> {
 const BEFORE = '{"jsonrpc":"2.0","id":1,"result":'
 
 function tryAgain(): RpcFailure {
-  return failed('limit', 'no replica can answer at the current head now, try again')
+  return failed('limit', 'no replica is available at the current head, try again')
 }

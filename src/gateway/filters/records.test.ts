@@ -5,7 +5,7 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import { createTimes } from '#gateway/status/times.ts'
 import { createFilterRecords } from './records.ts'
 
-test('replicas that have been away for longer than a filter lasts leave no doubt that it is gone', async () => {
+test('a filter lookup ignores replicas that have been down for longer than the filter timeout', async () => {
   const clock = createVirtualClock()
   const times = createTimes(clock)
   const ask = async () => ({
@@ -25,7 +25,7 @@ test('replicas that have been away for longer than a filter lasts leave no doubt
   assert.equal(await find(), null)
 })
 
-test('a replica whose answer was late is asked again', async () => {
+test('a filter lookup retries a replica whose response was late', async () => {
   const clock = createVirtualClock()
   const ask = async () => {
     if (clock.nowMs() > 0)
@@ -44,7 +44,7 @@ test('a replica whose answer was late is asked again', async () => {
   assert.equal(await finding, 'ended')
 })
 
-test('each of two generations holds a copy of every record', async () => {
+test('a filter record is stored in each of two generations', async () => {
   const clock = createVirtualClock()
   const record = { reads: 0 } as never
   const items = [{ kind: 'answered', json: JSON.stringify({ result: record }) }]

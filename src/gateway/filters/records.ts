@@ -1,6 +1,7 @@
 /**
- * The records of filters at the replicas (link/filter-records.ts). Two replicas hold each record. The filter's id says which two, so all
- * gateways that see the same replicas choose the same. A gateway that does not know a filter asks all of them.
+ * Stores filter records on replicas (link/filter-records.ts). Each record is kept on two replicas, chosen by
+ * rendezvous hashing of the filter id, so all gateways that see the same replicas choose the same two. A
+ * gateway that has not cached a filter queries all replicas.
  */
 import { utf8 } from '#lib/bytes.ts'
 import type { FilterAsk, FilterRecord, FilterWord } from '#link/filter-records.ts'
@@ -16,18 +17,26 @@ const COPIES = 2
 /** Timeout for a replica to acknowledge a filter record, after which another replica is tried. */
 const RECORD_TIMEOUT_MS = 500
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
-/** Pause between two checks for replicas that can be asked. */
+/** Interval between retries while too few replicas are reachable. */
 const LOOK_MS = 20
-/** One pause of the gateway itself can make all answers of an attempt late. */
+/**
+ * Minimum number of attempts: a single pause of the gateway itself can make all requests of one attempt time
+ * out.
+ */
 const LOOKS_MIN = 3
 const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 
 export interface FilterRecords {
-  /** The newest record; `unknown` if too few replicas can be asked to know that there is none. */
+  /**
+   * Returns the newest record, or `unknown` if too few replicas are reachable to rule out that one exists.
+   */
   find(id: string, asker: Asker): Promise<FilterWord | 'unknown'>
-  /** Two replicas hold this record now, or one if there is no other. A newer one that they know is returned. */
+  /**
+   * Stores the record on two replicas, or on one if there is no other. If they have a newer record, returns
+   * that one.
+   */
   keep(id: string, record: FilterRecord, asker: Asker): Promise<FilterRecord | 'ended' | 'unknown'>
-  /** Whether there was such a filter; `unknown` as above. */
+  /** Deletes a filter and returns whether it existed, or `unknown` as `find` does. */
   end(id: string, asker: Asker): Promise<boolean | 'unknown'>
 }
 
@@ -40,13 +49,16 @@ export function createFilterRecords({
   readonly links: Pick<Links, 'all' | 'members'>
   readonly clock: Clock
 }): FilterRecords {
-  /** Replicas that are not silent, or all replicas if every one is silent. */
+  /** Returns the responsive replicas, or all replicas if none is responsive. */
   const alive = (): Link[] => {
     const all = links.all('replica')
     const heard = all.filter((link) => clock.nowMs() - (link.heard()?.atMs ?? 0) <= SILENT_MS)
     return heard.length > 0 ? heard : all
   }
-  /** A gateway that was started a moment ago is not linked to all replicas yet. */
+  /**
+   * Retries while the result is `unknown`: a gateway that has just started is not yet connected to all
+   * replicas.
+   */
   const patiently = async <T>(look: () => Promise<T>, { signal }: Asker): Promise<T> => {
     const untilMs = clock.nowMs() + WAIT_MS
     for (let looks = 1; ; looks++) {
@@ -56,7 +68,7 @@ export function createFilterRecords({
       await clock.sleep(LOOK_MS)
     }
   }
-  /** Undefined if the replica does not answer. */
+  /** Sends one request to a replica. Returns undefined if it does not respond. */
   const ask = async (link: Link, asked: FilterAsk, asker: Asker): Promise<FilterWord | undefined> => {
     const outcome = await link.ask(
       { body: utf8(JSON.stringify(asked)), deadlineMs: RECORD_TIMEOUT_MS },
@@ -65,7 +77,7 @@ export function createFilterRecords({
     const text = outcome.kind === 'answer' ? responseText(outcome.answer) : undefined
     return text === undefined ? undefined : (JSON.parse(text) as { readonly result: FilterWord }).result
   }
-  /** A replica that has been away for longer than a filter lasts has none. */
+  /** A replica that has been down for longer than the filter timeout holds no records. */
   const mayHoldRecords = (group: string): boolean =>
     times.isHeard(group) ||
     1_000 * (times.stateSeconds(group) ?? times.upSeconds()) <= gatewayLimits.filterTimeoutMs.value
@@ -106,8 +118,8 @@ export function createFilterRecords({
 }
 
 /**
- * One stream of each replica, in an order that depends on the id. The second is of another feed if there is one,
- * because all replicas of a generation or a site may stop at once.
+ * Orders the replicas for a filter id, with one stream for each. The second replica is from another feed if
+ * possible, because all replicas of a generation or a site may stop at once.
  */
 function holdersOf(id: string, streams: readonly Link[]): Link[] {
   const ranked = streams

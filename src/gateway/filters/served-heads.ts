@@ -1,6 +1,6 @@
 /**
- * The newest heads that this gateway has served. A reader of changes is told of each of them, as if it had
- * read all the time. So a log that was added and removed between two reads is reported twice.
+ * History of the heads that this gateway has recently served. A filter poll replays each of them, as if the
+ * caller had polled continuously. So a log that was added and removed between two polls is reported twice.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
@@ -10,7 +10,7 @@ const KEPT_MAX = 4_096
 
 export interface ServedHeads {
   served(head: HeadContext): void
-  /** Those that were served after one place and up to another, oldest first. */
+  /** Returns the heads that were served after `from`, up to and including `until`, oldest first. */
   after(place: ServedPlace, until: ServedPlace): readonly ServedPlace[]
 }
 
@@ -18,7 +18,10 @@ export function createServedHeads(): ServedHeads {
   let heads: ServedPlace[] = []
   const behind = ({ position }: ServedPlace): number =>
     heads.findLastIndex((one) => one.position <= position) + 1
-  /** Another front counts its own switches, and may serve another feed. Its positions mean nothing here. */
+  /**
+   * Finds the first head after a cursor. The cursor may come from another gateway group, which counts its own
+   * feed switches and may serve another feed, so its position may be meaningless here.
+   */
   const firstAfter = (place: ServedPlace): number => {
     const { number, hash } = place.head
     const at = behind(place)
@@ -30,7 +33,7 @@ export function createServedHeads(): ServedHeads {
   return {
     served({ position, head }) {
       heads.push({ position, head })
-      if (heads.length > 2 * KEPT_MAX) heads = heads.slice(-KEPT_MAX) // seldom, because it copies them all
+      if (heads.length > 2 * KEPT_MAX) heads = heads.slice(-KEPT_MAX) // trim rarely, because it copies the array
     },
     after: (place, until) => heads.slice(firstAfter(place), behind(until)),
   }

@@ -1,4 +1,7 @@
-/** Calls about polled filters, from the method's name to the response object. */
+/**
+ * JSON-RPC handlers for the polling filter methods: maps each call to `Filters` and builds its response
+ * object.
+ */
 import { gatewayLimits } from '#gateway/limits.ts'
 import { CODE, resultText, RpcFailure } from '#rpc/errors.ts'
 import { type Call, failure, isSettled, type Settled } from '#gateway/forward/calls.ts'
@@ -8,7 +11,7 @@ import type { FilterLimits, Filters } from './filters.ts'
 const CRITERIA_CHARACTERS_MAX = 1024 * 1024
 const TOO_LARGE = {
   code: CODE.tooLarge,
-  message: 'the filters of this batch have too many criteria: split it',
+  message: 'the filters in this batch have too many criteria: split the batch',
 }
 
 type Parts = FilterLimits & { readonly filters: Filters }
@@ -17,7 +20,10 @@ export function readsFilterLogs(item: Call | Settled): item is Call {
   return !isSettled(item) && item.method === 'eth_getFilterLogs'
 }
 
-/** Turns each eth_getFilterLogs of one body into the eth_getLogs of its criteria. So they share its head and its limits. */
+/**
+ * Returns a function that rewrites each `eth_getFilterLogs` of one body as an `eth_getLogs` with the filter's
+ * criteria, so that these calls share the body's head and limits.
+ */
 export function createLogCallMaker({
   filters,
   ...limits
@@ -39,8 +45,8 @@ export function createLogCallMaker({
 }
 
 /**
- * Returns the function for the other calls of one body about filters. Their answers stay in memory until the last
- * one has come, and a filter's place moves only when they are sent.
+ * Returns the handler for the other filter calls of one body. Their responses stay in memory until the last
+ * one is ready, and a filter's cursor advances only when they are sent.
  */
 export function settleFilterCalls(parts: Parts): (call: Call) => Promise<Settled> {
   const asked = new Map<string, Promise<Settled>>()

@@ -5,7 +5,7 @@ import type { Link } from '#link/client.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { askMaster, bodyOf, wellFormed } from './ask-master.ts'
 
-test('half of a surrogate pair travels as geth reads it, all else as it is', () => {
+test('a lone surrogate is forwarded as U+FFFD, as geth reads it, and all other text unchanged', () => {
   const text = fc.string({ unit: 'binary', maxLength: 20 })
   const half = fc.integer({ min: 0xd800, max: 0xdfff }).map((unit) => String.fromCharCode(unit))
   const escaped = fc.constantFrom('\\ud800', '\\', '\\\\udc00', '\u0000', '💣')
@@ -18,7 +18,7 @@ test('half of a surrogate pair travels as geth reads it, all else as it is', () 
   )
 })
 
-test("a master's result is passed on as text, without being parsed", async () => {
+test("requestMaster passes a master's result through as text without parsing it", async () => {
   const items = [{ kind: 'answered', json: '{"jsonrpc":"2.0","id":1,"result":{"a": 1.0}}' }]
   const link = { ask: async () => ({ kind: 'answer', answer: { items } }) } as unknown as Link
   const clock = createVirtualClock()

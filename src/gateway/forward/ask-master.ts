@@ -1,4 +1,7 @@
-/** Sends one call to one master. Undefined after a failure that another master may not have. */
+/**
+ * Sends one JSON-RPC call to one master, which forwards it to its execution client, and classifies the
+ * response.
+ */
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
@@ -10,32 +13,43 @@ import { BEFORE_RESULT } from '#link/codec/master-status.ts'
 export interface ToForward {
   readonly method: string
   readonly params?: unknown
-  /** The client's chain must have this block: the call names others by number alone. */
+  /**
+   * A block that must be on the execution client's chain, because the call refers to blocks by number only.
+   */
   readonly at?: { readonly number: string; readonly hash: string }
-  /** The replica has the block that the call names. */
+  /** Set if the replica has the block that the call refers to. */
   readonly held?: unknown
-  /** A replica that cannot be asked now has the answer. */
+  /** Set if a replica that is currently unreachable has the result. */
   readonly isAtReplica?: unknown
-  /** The call looks a transaction up, and each client's pool is searched for it. */
+  /** Set if the call looks up a transaction and should search the pool of every execution client. */
   readonly isForAllPools?: boolean
-  /** The replica's first block. A client that has not reached it cannot say that nothing is below. */
+  /**
+   * The replica's first block. An execution client that has not reached it cannot rule out a result in older
+   * blocks.
+   */
   readonly chainFrom?: number
 }
 
-/** `json` is the text of the result or of the error object, without the id. */
+/**
+ * The response to a forwarded call. `json` is the text of the result or of the error object, without the id.
+ */
 export interface Forwarded {
   readonly kind: 'result' | 'error'
   readonly json: string
-  /** The client does not have the block or its state. Another one may. */
+  /** The execution client lacks the block or its state. Another one may have it. */
   readonly isElsewhere?: true
-  /** The client does not know the method. Replicas may. */
+  /** The execution client does not support the method. Replicas may. */
   readonly isUnknown?: true
-  /** It comes from outside the cluster. */
+  /** The response comes from outside the cluster. */
   readonly isUpstream?: true
-  /** The gateway has made it. */
+  /** The gateway generated the response itself. */
   readonly isOwn?: true
 }
 
+/**
+ * Sends a body to one master. Returns undefined after a timeout, or after a failure that another master may
+ * not have.
+ */
 export async function askMaster(
   link: Link,
   body: Uint8Array,
@@ -47,15 +61,19 @@ export async function askMaster(
   return outcome.kind === 'answer' ? readAnswer(outcome.answer) : undefined
 }
 
-/** @param at see ToForward */
+/**
+ * Encodes a call as a JSON-RPC request body.
+ *
+ * @param at see `ForwardRequest.at`
+ */
 export function bodyOf(method: string, params: unknown, at?: unknown): Uint8Array {
   return utf8(wellFormed(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, at })))
 }
 
 /**
- * Half of a surrogate pair is U+FFFD to geth, and invalid JSON to strict clients. They answer an invalid call
- * without its id, so its caller waits until its deadline. In the text of JSON.stringify (ECMA-262 §25.5.2.3)
- * only halves are written as escapes.
+ * Replaces lone surrogates in JSON text with U+FFFD, as geth reads them. Strict execution clients treat them
+ * as invalid JSON and respond without the call's id, so the caller would wait until its deadline.
+ * JSON.stringify (ECMA-262 §25.5.2.3) escapes a surrogate only if it is unpaired.
  */
 export function wellFormed(json: string): string {
   if (!json.includes('\\ud')) return json
@@ -66,7 +84,10 @@ export function wellFormed(json: string): string {
 const NOT_THERE =
   /^(header (for hash )?not found$|unknown block$|missing trie node|(required )?historical state|pruned history|state .* is not available|transaction indexing is in progress)/
 
-/** Undefined if the master says `retry`: its client is away, slow or under maintenance. */
+/**
+ * Decodes a master's response. Returns undefined for `retry`: its execution client is down, slow or under
+ * maintenance.
+ */
 function readAnswer(response: LinkAnswer): Forwarded | undefined {
   const text = responseText(response)
   if (text === undefined) return undefined

@@ -1,4 +1,7 @@
-/** Reads a body: finds the role that answers each call, and answers invalid calls and unknown methods at once. */
+/**
+ * Parses a JSON-RPC body and classifies each call by the role that serves it. Invalid calls and unknown
+ * methods get their error response at once.
+ */
 import { type BodyItem, type Call as RpcCall, readBody } from '#rpc/envelope.ts'
 import { errorText, type RpcError } from '#rpc/errors.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
@@ -8,12 +11,12 @@ import type { Forwarded } from './ask-master.ts'
 
 export type Call = RpcCall & Pick<Method, 'where' | 'repeatable'>
 
-/** A response object as JSON text or bytes; none for a notification. */
+/** A completed call: its response object as JSON text or bytes, or none for a notification. */
 export interface Settled {
   readonly json?: ResponseText
-  /** The call failed with an error that clients should retry. */
+  /** The call failed with an error that callers should retry. */
   readonly retryLater?: boolean
-  /** To be called once, when the system has taken the whole answer for the user. */
+  /** Must be called once, after the whole response was written to the caller's connection. */
   readonly sent?: () => void
 }
 
@@ -27,7 +30,7 @@ export interface Calls {
 
 const RETRY_LATER = -32005
 
-/** The calls of a body, or the response to an invalid body. */
+/** Parses and classifies the calls of a body. For an invalid body, returns the error response instead. */
 export function readCalls(body: Uint8Array): Calls | string {
   const read = readBody(body)
   if (read.kind === 'refused') return read.json
@@ -39,7 +42,7 @@ export function isSettled(item: Call | Settled): item is Settled {
   return !('where' in item)
 }
 
-/** The response to a forwarded call: the result of the master, with the id of the user. */
+/** Builds the response to a forwarded call from the master's result and the caller's id. */
 export function success(call: RpcCall, { kind, json }: Forwarded): Settled {
   return call.notification ? {} : { json: `{"jsonrpc":"2.0","id":${call.idText},"${kind}":${json}}` }
 }
@@ -53,7 +56,7 @@ function classify(item: BodyItem): Call | Settled {
   if (item.kind === 'refused') return { json: item.json }
   const method = methodOf(item.call.method)
   if (method === undefined) return failure(item.call, unknownMethod(item.call))
-  // A spread with further fields costs as much as parsing the call.
+  // Copy the fields explicitly: a spread with extra fields costs as much as parsing the call.
   const { idText, params, requestText, notification } = item.call
   const { where, repeatable } = method
   return { idText, method: item.call.method, params, requestText, notification, where, repeatable }

@@ -22,7 +22,7 @@ function answerTo(body: string) {
   return endpoint.ask('eth_chainId', [], { untilMs: 1_000, asker: new AbortController() })
 }
 
-test('an error shows no key of the URL, in a text or as a name, and stays valid JSON', async () => {
+test('Endpoint redacts the key of its URL from values and property names of an error, and keeps the JSON valid', async () => {
   const errorWith = (key: string) => ({
     ...{ code: 1, message: `no "${key}"` },
     data: { [key]: `\n${KEY.slice(1)}` }, // as JSON, the escape and the rest spell the key
@@ -31,6 +31,6 @@ test('an error shows no key of the URL, in a text or as a name, and stays valid 
   assert.deepEqual(JSON.parse(answer?.json ?? ''), errorWith(HIDDEN))
 })
 
-test('a result that is nested too deeply counts as no answer', async () => {
+test('Endpoint treats a result that is nested too deeply as a failure', async () => {
   assert.equal(await answerTo(`{"result":${'['.repeat(100_000)}${']'.repeat(100_000)}}`), undefined)
 })

@@ -1,6 +1,6 @@
 /**
- * A JSON-RPC server outside the cluster: an upstream or a private relay. Its URL may hold a key, so users see only its
- * number, and logs only its host.
+ * HTTP client for a JSON-RPC server outside the cluster: an upstream or a private relay. Its URL may contain
+ * an API key, so callers see only the endpoint's number, and logs only its host.
  */
 import { Room } from '#lib/fairness/room.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -47,8 +47,8 @@ export class Endpoint {
     this.#kind = kind
     this.#parts = parts
     this.#trouble = logTrouble(parts.log.with({ [kind]: withoutSecrets(url) }), {
-      says: 'a server outside the cluster fails',
-      over: 'a server outside the cluster answers again',
+      says: 'requests to external endpoint are failing',
+      over: 'external endpoint has recovered',
     })
   }
 
@@ -56,7 +56,7 @@ export class Endpoint {
     return this.#room.admits(client)
   }
 
-  /** Undefined if the server fails or is full. */
+  /** Sends one call. Returns undefined if the server fails or the limit of concurrent calls is reached. */
   async ask(method: string, params: unknown, { untilMs, asker }: CallLimits): Promise<Forwarded | undefined> {
     const { http, clock, metrics } = this.#parts
     const { client, signal } = asker
@@ -83,7 +83,10 @@ export class Endpoint {
     }
   }
 
-  /** An error may quote the URL. Its long words count as keys. Escapes are kept out of the search. */
+  /**
+   * Redacts API keys from an error, which may quote the URL. Every long token of the URL counts as a key.
+   * JSON escapes are skipped.
+   */
   #withoutKeys(json: string): string {
     const keys: readonly string[] = this.#url.match(/[\w-]{12,}/g) ?? []
     return json.replace(/\\(?:u[\da-f]{4}|.)|[\w-]+/g, (found) =>
@@ -92,16 +95,24 @@ export class Endpoint {
   }
 }
 
-/** @throws Fault gateway/endpoint */
+/**
+ * Re-encodes a parsed response.
+ *
+ * @throws Fault gateway/endpoint if it is nested too deeply
+ */
 function writtenAgain(response: ClientResponse): Forwarded {
   try {
     return forwardedOf(response)
   } catch (cause) {
-    throw new Fault('gateway/endpoint', 'it answers with JSON that is nested too deeply', {}, { cause })
+    throw new Fault('gateway/endpoint', 'endpoint returned JSON that is nested too deeply', {}, { cause })
   }
 }
 
-/** @throws Fault gateway/endpoint */
+/**
+ * Parses and validates an HTTP response.
+ *
+ * @throws Fault gateway/endpoint if it is malformed or reports rate limiting
+ */
 function responseIn({
   status,
   body,
@@ -109,8 +120,8 @@ function responseIn({
   readonly status: number
   readonly body: Uint8Array
 }): ClientResponse {
-  const wrong = (what: string) => new Fault('gateway/endpoint', `it answers ${what}`)
-  // Some providers refuse a call with 400 and a proper error.
+  const wrong = (what: string) => new Fault('gateway/endpoint', `endpoint responded ${what}`)
+  // Some providers reject a call with HTTP 400 and a valid JSON-RPC error.
   if (status !== 200 && status !== 400) throw wrong(`with HTTP ${status}`)
   let parsed: ClientResponse | null
   try {
@@ -119,9 +130,8 @@ function responseIn({
     throw wrong('with a body that is not JSON')
   }
   const { result, error } = parsed ?? {}
-  // With `data`, the same code names a smaller range of logs.
-  if (THROTTLED.includes(error?.code) && error?.data === undefined)
-    throw wrong('that it gets too many requests')
+  // With `data`, the same code suggests a smaller log range instead.
+  if (THROTTLED.includes(error?.code) && error?.data === undefined) throw wrong('with a rate limit error')
   if (typeof error?.code === 'number' && typeof error.message === 'string') return { error }
   if (result === undefined || error != null) throw wrong('with neither a result nor an error')
   return { result }

@@ -1,8 +1,10 @@
 /**
- * Asks masters for the reads that no replica can answer: pending transactions, pending state, history below
- * the horizon. The first master of the order is asked, the next one after 250 ms or at once if the first
- * fails, and the first answer counts. A lookup in all pools goes to all masters at once. Upstreams are asked
- * only for a call about the chain that no master has answered.
+ * Forwards the reads that no replica can serve to masters: pending transactions, pending state, and history
+ * older than the state history window.
+ *
+ * Requests are hedged: the first master is tried, then the next one after 250 ms or as soon as the first
+ * fails, and the first response wins. A lookup in all transaction pools goes to all masters at once.
+ * Upstreams are tried only for chain reads that no master could serve.
  */
 import { firstOf } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
@@ -19,8 +21,8 @@ import type { AskUpstreams } from './upstreams.ts'
 
 export interface Forward {
   /**
-   * The first answer; undefined if no master can be asked. A read of `pending` goes to no client below the
-   * served head.
+   * Forwards a call and returns the first response, or undefined if no master is available. A read of
+   * `pending` never goes to an execution client that is behind the served head.
    */
   ask(
     call: ToForward,
@@ -35,7 +37,7 @@ export function createForward(parts: {
   readonly upstreams: AskUpstreams
   readonly clock: Clock
   readonly metrics: GatewayMetrics
-  /** While memory is short, no upstream is asked. */
+  /** Reports memory pressure, during which no upstream is queried. */
   readonly isShort?: () => boolean
 }): Forward {
   const { masters, clock, metrics } = parts
@@ -49,7 +51,7 @@ export function createForward(parts: {
       const way = call.isForAllPools ? searched : hedged
       let answers = 0
       const answer = await way(chosen, { asker, clock }, async (link, each) => {
-        asker.explain?.(`asked ${link.member.name} for its client's answer to ${method}`)
+        asker.explain?.(`asked ${link.member.name} to forward ${method} to its execution client`)
         const said = await askMaster(link, body, { untilMs, asker: each, clock })
         const { number = Infinity } = masterStatus(link.heard()?.status)?.client ?? {}
         if (said === undefined || (isAbsent(said) && number + 1 < (call.chainFrom ?? 0))) return undefined
@@ -60,14 +62,14 @@ export function createForward(parts: {
       if (isPending || (answer !== undefined && canTell(answer))) return answer
       if (parts.isShort?.()) return undefined
       const outside = await parts.upstreams(call, { untilMs, asker })
-      if (outside !== undefined) return outside === 'away' ? undefined : outside
-      // The client of a master that has not answered may have the transaction, or the block.
+      if (outside !== undefined) return outside === 'unreachable' ? undefined : outside
+      // The execution client of a master that did not respond may have the transaction or the block.
       const needed = isUnknowable(method) ? masters.count() : answer?.isElsewhere ? chosen.length : 0
       return answers < needed ? undefined : answer
     },
     async askAll({ method, params }, { untilMs, asker }) {
       const chosen = await masters.wait(masters.atHead, untilMs, asker.signal)
-      asker.explain?.(`asked the pools of ${chosen.length} masters`)
+      asker.explain?.(`queried the transaction pools of ${chosen.length} masters`)
       const answers = await gathered(chosen, { asker, clock }, (link, each) =>
         askMaster(link, bodyOf(method, params), { untilMs, asker: each, clock }),
       )
@@ -77,12 +79,17 @@ export function createForward(parts: {
   }
 }
 
-/** False if the client lacks the method or the block. Such an answer says nothing about the question. */
+/**
+ * Returns false if the execution client lacks the method or the block, so that its response decides nothing.
+ */
 function canTell({ isElsewhere, isUnknown }: Forwarded): boolean {
   return !isElsewhere && !isUnknown
 }
 
-/** The first answer that has the transaction, or else the first one that can tell, or else any. */
+/**
+ * Queries all masters and returns the first response that has the transaction, else the first conclusive one,
+ * else any.
+ */
 async function searched(...[links, parts, ask]: Parameters<typeof hedged>): Promise<Forwarded | undefined> {
   const isFound = (answer: Forwarded): boolean => answer.kind === 'result' && !isAbsent(answer)
   const answers = await gathered(links, { ...parts, isEnough: isFound }, ask)
@@ -92,7 +99,7 @@ async function searched(...[links, parts, ask]: Parameters<typeof hedged>): Prom
 interface Gathering {
   readonly asker: Asker
   readonly clock: Clock
-  /** The other masters are not waited for after such an answer. */
+  /** Returns true for a response that makes it unnecessary to wait for the other masters. */
   readonly isEnough?: (answer: Forwarded) => boolean
 }
 
@@ -117,7 +124,10 @@ async function gathered(
   return answers.flat()
 }
 
-/** The pool, or any state with the tag `pending`. No other parameter has this text. */
+/**
+ * Returns true if a call reads the transaction pool or any state at `pending`. No other parameter contains
+ * that string.
+ */
 function readsPending(method: string, params: unknown): boolean {
   return methodOf(method)?.where === 'master' || (JSON.stringify(params) ?? '').includes('"pending"')
 }
@@ -130,7 +140,8 @@ async function hedged(
 ): Promise<Forwarded | undefined> {
   const found = Promise.withResolvers<Forwarded | undefined>()
   /**
-   * A reply that the client lacks the block or the method. It is the answer if no other client does better.
+   * A response that the execution client lacks the block or the method. It is returned if no other client
+   * does better.
    */
   let without: Forwarded | undefined
   const others = new AbortController()

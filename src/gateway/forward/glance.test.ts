@@ -11,7 +11,7 @@ const seen = (body: string) => {
   return glance && { batch: glance.batch, count: glance.count }
 }
 
-test('a glance sees calls for replicas as clients write them', () => {
+test('scanMethods recognizes replica calls as common libraries encode them', () => {
   const one = { batch: false, count: 1 }
   assert.deepEqual(seen('{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["0x00","latest"]}'), one)
   assert.deepEqual(
@@ -22,7 +22,7 @@ test('a glance sees calls for replicas as clients write them', () => {
   assert.deepEqual(seen('[{"method":"eth_getCode"},{"method":"eth_getProof"}]'), { batch: true, count: 2 })
 })
 
-test('what is for a master or the gateway, is no method, or stands in an unusual text, is read', () => {
+test('scanMethods falls back to parsing for non-replica, unknown or escaped methods', () => {
   for (const body of [
     '{"method":"eth_sendRawTransaction","params":["0x00"]}',
     '{"method":"eth_blockNumber"}',
@@ -38,7 +38,7 @@ test('what is for a master or the gateway, is no method, or stands in an unusual
     assert.equal(seen(body), undefined, body.slice(0, 60))
 })
 
-test('where every name is written plainly and once, a glance says what reading the body says', () => {
+test('scanMethods agrees with the parser if each method name is unescaped and appears once', () => {
   const method = fc.constantFrom(...Object.keys(METHODS), 'eth_nothing', 'eth_getBalance2')
   const call = fc.record(
     {

@@ -1,7 +1,10 @@
 /**
- * Looks only at the names of the methods in a body. Most bodies have only calls for replicas, and a replica parses them anyway, so the
- * gateway sends them on without parsing. A glance may be wrong: a name may have escapes, or be part of an argument. So the gateway compares
- * it with the replica's answer, which comes from the parsed body. If they differ, the gateway parses the body too.
+ * Fast path for routing: finds the method names in a JSON-RPC body without parsing it.
+ *
+ * Most bodies contain only calls for replicas, which parse them anyway, so the gateway passes them on
+ * unparsed. The scan can be wrong, because a name may contain escapes or be part of an argument. So the
+ * gateway compares it with the replica's response, which is based on the parsed body, and parses the body
+ * itself if they differ.
  */
 import { utf8 } from '#lib/bytes.ts'
 import { METHODS } from '#rpc/method-table.ts'
@@ -10,9 +13,9 @@ import { joinNeeds, type Needs, needsOf } from '#gateway/routing/needs.ts'
 /** A longer body is parsed first, so that an invalid one is not sent to a replica. */
 const BODY_BYTES_MAX = 64 * 1024
 
-/** A body whose calls, by their names, are all for replicas and repeatable. */
+/** A body whose method names are all idempotent replica reads. */
 export interface Glance {
-  readonly kind: 'glance'
+  readonly kind: 'scan'
   readonly body: Uint8Array
   readonly batch: boolean
   readonly count: number
@@ -21,7 +24,12 @@ export interface Glance {
   readonly nameHash: number
 }
 
-/** Undefined if a call is, or may be, for another role, or may not be repeated. */
+/**
+ * Finds the method names in a JSON-RPC body without parsing it.
+ *
+ * @returns what routing needs, or undefined unless every method is an idempotent replica read. The caller
+ *   then parses the body.
+ */
 export function glanceAt(body: Uint8Array): Glance | undefined {
   if (body.length > BODY_BYTES_MAX) return undefined
   const first = body[0]
@@ -38,7 +46,7 @@ export function glanceAt(body: Uint8Array): Glance | undefined {
     count++
     if (!batch) break // the replica checks the rest
   }
-  return needs && { kind: 'glance', body, batch, count, needs, nameHash: hash }
+  return needs && { kind: 'scan', body, batch, count, needs, nameHash: hash }
 }
 
 const QUOTE = '"'.charCodeAt(0)
@@ -47,11 +55,11 @@ const SPACE = ' '.charCodeAt(0)
 const BRACE = '{'.charCodeAt(0)
 const BRACKET = '['.charCodeAt(0)
 const KEY = utf8('"method"')
-/** The shift for each byte that may lie under the key's last byte (Horspool 1980). */
+/** Boyer-Moore-Horspool shift table for `KEY` (Horspool 1980). */
 const MOVES = new Uint8Array(256).fill(KEY.length)
 KEY.subarray(0, -1).forEach((byte, i) => (MOVES[byte] = KEY.length - 1 - i))
 
-/** The start of the next method's name, or the body's length. */
+/** Returns the offset of the next method name, or the length of the body if there is none. */
 function nextName(body: Uint8Array, from: number): number {
   const last = KEY.length - 1
   for (let end = from + last; end < body.length; end += MOVES[body[end] as number] as number) {
@@ -69,7 +77,7 @@ function isKey(body: Uint8Array, at: number): boolean {
   return true
 }
 
-/** If two names have one hash, a body is sent to a replica in vain. Nothing else goes wrong. */
+/** Replica methods by name hash. A collision only sends a body to a replica unnecessarily. */
 const REPLICA_METHODS: ReadonlyMap<number, Needs> = new Map(
   Object.entries(METHODS).flatMap(([name, { where, repeatable }]) =>
     where === 'replica' && repeatable ? [[utf8(name).reduce(hashWith, 0), needsOf(name)] as const] : [],

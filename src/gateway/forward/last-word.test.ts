@@ -27,7 +27,7 @@ function beside(
   let served = HEAD
   const head = { wait: waits.wait, served: () => served as never }
   const lastWord = createLastWord({ forward, head, conditions, clock })
-  /** The time that a read waits, if this block is served 100 ms after it came. */
+  /** Measures how long a read waits if this block is served 100 ms after the read arrives. */
   const waitedMs = async (
     number = served.head.number,
     { tag = 'latest', leftMs = 30_000 } = {},
@@ -55,7 +55,7 @@ function beside(
   return { lastWord, link, hear, read, waitedMs, conditions }
 }
 
-test('the answer of a client for development counts where it differs, and a condition says so until they agree', async () => {
+test("the dev node's response overrides a different replica response, and raises a condition until they agree", async () => {
   let balance = '"0x5"'
   const { read, conditions } = beside(() => ({ kind: 'result', json: balance }))
   assert.equal(await read('"result":"0x5"', 'eth_getBalance', '0xaa'), undefined)
@@ -67,7 +67,7 @@ test('the answer of a client for development counts where it differs, and a cond
   assert.deepEqual(conditions.all(), [])
 })
 
-test('the client is asked at the block of the replica, and at its own head where it has left that block', async () => {
+test("the dev node is queried at the replica's block, or at its own head if it has reverted that block", async () => {
   const asked: unknown[] = []
   const { read } = beside(({ params }) => {
     asked.push(params)
@@ -90,13 +90,13 @@ test('the client is asked at the block of the replica, and at its own head where
   ])
 })
 
-test('a difference that the client does not repeat does not count', async () => {
+test('a difference is ignored if the dev node does not repeat it', async () => {
   const balances = ['"0x6"', '"0x5"']
   const { read } = beside(() => ({ kind: 'result', json: balances.shift() as string }))
   assert.equal(await read('"result":"0x5"', 'eth_getBalance', '0xaa'), undefined)
 })
 
-test('a revert of the client counts, its other errors do not, nor does its silence', async () => {
+test('a revert at the dev node overrides the replica, but other errors and timeouts do not', async () => {
   const error = (code: number) => beside(() => ({ kind: 'error', json: `{"code":${code}}` }))
   const own = '"result":"0x5"'
   assert.equal(await error(3).read(own, 'eth_call', {}), '{"code":3}')
@@ -108,7 +108,7 @@ test('a revert of the client counts, its other errors do not, nor does its silen
   assert.equal(await beside(() => undefined).read(own, 'eth_call', {}), undefined)
 })
 
-test("a read waits for the client's newest block, but only once for a cluster that stays below it", async () => {
+test("a read waits for the dev node's newest block, but only once while the cluster stays behind", async () => {
   let newest: number | undefined = 105
   const { waitedMs } = beside(() => ({
     kind: 'result',
@@ -130,7 +130,7 @@ test("a read waits for the client's newest block, but only once for a cluster th
   assert.equal(await waitedMs(), 0)
 })
 
-test("a read is bound to the client's newest block only if that block is served", async () => {
+test("a read is bound to the dev node's newest block only if that block is served", async () => {
   const boundTo = (newest: number): Promise<number> => {
     const { lastWord } = beside(() => ({ kind: 'result', json: `{"number":"0x${newest.toString(16)}"}` }))
     const calls = [{ method: 'eth_getBalance', params: ['0xaa'] } as Call]
@@ -142,7 +142,7 @@ test("a read is bound to the client's newest block only if that block is served"
   )
 })
 
-test('only reads of state are confirmed, and only while a client for development is there', () => {
+test('the override applies only to state reads, and only while a dev node is connected', () => {
   const { lastWord, link, hear } = beside(() => undefined)
   const isWanted = (method: string): boolean => lastWord.isWanted({ method })
   assert.deepEqual(['eth_call', 'eth_getLogs', 'eth_getProof'].map(isWanted), [true, false, false])

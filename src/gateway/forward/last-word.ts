@@ -1,11 +1,12 @@
 /**
- * A development client changes its state without a block (`anvil_setBalance`), and no replica learns of that.
- * So beside such a client each read of state has two answers: a replica's, and the client's at the same
- * block. The client has the last word if they differ. While no such client can be asked, the replica's answer
- * counts.
+ * Dev-node override: lets a dev node such as anvil correct the state reads of replicas.
  *
- * Such a change belongs to the client's newest block, and older blocks do not show it. So a read first waits
- * until that block is served.
+ * A dev node can change its state without a block (`anvil_setBalance`), and replicas never see such a change.
+ * So each state read goes both to a replica and to the dev node at the same block, and the dev node's
+ * response wins if they differ. While no dev node is reachable, the replica's response is used.
+ *
+ * Such a change is visible only at the dev node's newest block, so a read first waits until that block is
+ * served.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Link, Status } from '#link/client.ts'
@@ -30,7 +31,7 @@ const DIFFERENCES_MAX = 1_024
 const REVERTED = 3
 const NEWEST = { method: 'eth_getBlockByNumber', params: ['latest', false] }
 
-/** Proofs are left out: they are valid for the header's root, which the client does not change. */
+/** Proofs are excluded: they are valid for the header's state root, which the dev node does not change. */
 const VALUES = ['eth_getBalance', 'eth_getTransactionCount', 'eth_getCode', 'eth_getStorageAt'] as const
 const READS: ReadonlySet<string> = new Set([
   ...VALUES,
@@ -40,17 +41,18 @@ const READS: ReadonlySet<string> = new Set([
 ] satisfies readonly (keyof typeof METHODS)[])
 
 export interface LastWord {
-  /** Learns from each status whether such a client can be asked. */
+  /** Tracks from each master status whether a dev node is reachable. */
   heard(link: Link, status: Status): void
   lost(link: Link): void
-  /** False for all calls beside a client of a real chain. */
+  /** Returns whether a call must be checked against a dev node. Always false on a real chain. */
   isWanted(call?: Pick<Call, 'method'>): boolean
   /**
-   * If a call reads `latest`, waits for a limited time until the client's present head is served.
-   * @returns the number of that block if it is served now, and 0 otherwise
+   * If a call reads `latest`, waits for a limited time until the dev node's current head is served.
+   *
+   * @returns the number of that block if it is now served, otherwise 0
    */
   caughtUp(calls: readonly Call[], limits: CallLimits): Promise<number>
-  /** The client's answer if it differs from `own`, the replica's response at this head. */
+  /** Returns the dev node's response if it differs from `own`, the replica's response at this head. */
   against(
     own: string,
     call: Call,
@@ -65,17 +67,17 @@ export function createLastWord(parts: {
   readonly conditions: GatewayConditions
 }): LastWord {
   const { forward, clock, conditions } = parts
-  /** Addresses of masters. */
+  /** Addresses of the masters whose dev node is connected. */
   const there = new Set<string>()
-  /** Reads of values that differed when they were last made. */
+  /** The value reads whose last results differed. */
   const differences = new Set<string>()
-  /** The last block that was waited for in vain. Reads do not wait again while the cluster is below it. */
+  /** The last block whose wait timed out. Reads do not wait again while the cluster is behind it. */
   let missed = 0
 
   const served = (): number => parts.head.served()?.head.number ?? 0
   const within = (ms: number, untilMs: number): number => Math.min(untilMs, clock.nowMs() + ms)
   const note = (call: Call, differs: boolean): void => {
-    if (!(VALUES as readonly string[]).includes(call.method)) return // clients estimate gas differently, for example
+    if (!(VALUES as readonly string[]).includes(call.method)) return // other reads may differ legitimately, such as gas estimates
     const key = JSON.stringify([call.method, call.params])
     if (!differs) differences.delete(key)
     else if (differences.size < DIFFERENCES_MAX) differences.add(key)
@@ -107,10 +109,10 @@ export function createLastWord(parts: {
       const { method, params } = call
       const pinned = pinnedTo(head, call)
       let said = await forward.ask({ method, params: pinned }, limits)
-      // While anvil mines, it may answer for its newest block with the state of the next (see findings/).
+      // While anvil is mining, it may serve the next block's state for its newest block (see findings/).
       if (said !== undefined && isWord(said, own, call) && success(call, said).json !== own)
         said = await forward.ask({ method, params: pinned }, limits)
-      // The client may have gone back to a block before this head (`evm_revert`).
+      // The dev node may have reverted to a block before this head (`evm_revert`).
       if (said?.isElsewhere && pinned !== params) said = await forward.ask({ method, params }, limits)
       if (said === undefined || !isWord(said, own, call)) return undefined
       const differs = success(call, said).json !== own
@@ -121,9 +123,9 @@ export function createLastWord(parts: {
 }
 
 /**
- * Whether the client's answer may override the replica's. A differently worded error says nothing about
- * state, but a call that reverts only at the client does. Such clients also accept parameters that geth
- * refuses.
+ * Returns whether the dev node's response may override the replica's. A differently worded error is no
+ * evidence of different state, but a call that reverts only at the dev node is. Dev nodes also accept
+ * parameters that geth rejects.
  */
 function isWord({ kind, json }: Forwarded, own: string, { idText }: Call): boolean {
   const error = `{"jsonrpc":"2.0","id":${idText},"error":`
@@ -137,7 +139,7 @@ function readsLatest({ method, params = [] }: Call): boolean {
   return (params[METHODS[method as (typeof VALUES)[number]].block.index] ?? 'latest') === 'latest'
 }
 
-/** The parameters with a block's hash in the place of its tag. */
+/** Returns the call's parameters with the block tag replaced by that block's hash. */
 function pinnedTo({ head, safe, finalized }: HeadContext, { method, params }: Call): unknown {
   if (params !== undefined && !Array.isArray(params)) return params
   const given = (params ?? []) as readonly unknown[]

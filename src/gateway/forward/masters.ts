@@ -1,7 +1,8 @@
 /**
- * Chooses among masters by their own statuses. A master is asked while its link is alive and its execution client is
- * there: connected, answering and under no maintenance. Reads of `pending` stay with one client as long as it is
- * there: a client that was away lacks transactions in its pool, and would give out a nonce twice.
+ * Selects the masters to forward calls to, based on their statuses. A master is eligible while its link is
+ * alive and its execution client is available: connected, responsive and not under maintenance. Reads of
+ * `pending` stick to one execution client while it is available, because a client that was down lacks
+ * transactions in its pool and would return the same nonce twice.
  */
 import type { Link, Status } from '#link/client.ts'
 import type { Clock } from '#io/clock.ts'
@@ -11,23 +12,24 @@ import type { Links } from '#gateway/routing/links.ts'
 
 const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
-/** Pause between two checks for a master that can be asked. */
+/** Polling interval while waiting for an eligible master. */
 const LOOK_MS = 20
 
 export interface Masters {
-  /** The number of masters in the directory, linked or not. */
+  /** Returns the number of masters in the directory, connected or not. */
   count(): number
-  /** Masters that are not silent, with any state of their clients. */
+  /** Returns the masters that sent a status recently, whatever the state of their execution clients. */
   alive(): readonly Link[]
   /**
-   * Masters whose client is there, and at or above the served head. The one that answers reads of `pending` is first. The list is empty for a
-   * moment after each block, until that client has it.
+   * Returns the masters whose execution client is available and at or above the served head. The one that
+   * serves reads of `pending` is first. The list is briefly empty after each block, until that client has the
+   * block.
    */
   atHead(): readonly Link[]
-  /** All masters whose client is there, those at the head first. */
+  /** Returns all masters whose execution client is available, those at the head first. */
   ordered(): readonly Link[]
   /**
-   * Waits until `choose` returns a master, for at most half a second. The choice is empty after a start, or
+   * Waits at most half a second until `choose` returns a master. The selection is empty after startup, and
    * right after a new head.
    */
   wait(choose: () => readonly Link[], untilMs: number, signal?: AbortSignal): Promise<readonly Link[]>
@@ -51,7 +53,7 @@ export function createMasters(parts: {
       return status?.phase === 'ready' && status.client.state === 'there'
     })
   const isAtHead = (link: Link): boolean => (statusOf(link)?.client.number ?? -1) >= served()
-  /** The master whose client answers reads of `pending`, and since when it lags. */
+  /** The master that serves reads of `pending`, and since when its execution client has been lagging. */
   let first: string | undefined
   let lagsSinceMs: number | undefined
   const isFirst = (link: Link): boolean => link.address === first

@@ -8,7 +8,7 @@ const at = (method: string, blockNumber: number, chainFrom: number) => {
   return atServedHead(method, { kind: 'result', json }, { head: headAt(5), chainFrom })
 }
 
-test('a receipt is believed below the blocks that the replica knows, and there is none anywhere else', () => {
+test("atServedHead keeps a receipt only if its block is older than the replica's first block", () => {
   const isNone = (number: number, chainFrom: number): boolean =>
     at('eth_getTransactionReceipt', number, chainFrom).json === 'null'
   const believed = [49, 50, 105, 106].map((number) => !isNone(number, 50))
@@ -16,7 +16,7 @@ test('a receipt is believed below the blocks that the replica knows, and there i
   assert.ok(isNone(1, 0), 'a replica that has every block')
 })
 
-test('the place of a transaction is shown below the blocks that the replica knows, and nowhere else', () => {
+test("atServedHead keeps a transaction's block position only if it is older than the replica's first block", () => {
   const place = (number: number): unknown =>
     (JSON.parse(at('eth_getTransactionByHash', number, 50).json) as { blockHash: unknown }).blockHash
   assert.deepEqual([49, 50, 106].map(place), ['0x1', null, null])

@@ -1,20 +1,22 @@
 /**
- * A master's client may be ahead of the served head, or on another branch. It then names a block that the
- * next answer of a replica would deny (P3, P4). Such an answer is fitted to the served head: there the
- * transaction is pending, and has no receipt.
+ * Makes forwarded transaction lookups consistent with the served head. A master's execution client may be
+ * ahead of that head or on another branch, and may then return a block that the next replica response would
+ * contradict (P3 and P4 in docs/promises.md). Such a response is rewritten as of the served head, where the
+ * transaction is pending and has no receipt.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Forwarded, ToForward } from './ask-master.ts'
 
 /**
- * Transactions that may be in no block yet, or in one that is older than the replica's first. A replica looks in its blocks only, so without a
- * master their absence is unknown. One that has all blocks does not ask for a receipt.
+ * Returns true for lookups of a transaction that may be pending, or older than the replica's first block. A
+ * replica searches only its own blocks, so it cannot confirm absence without a master. A replica that has all
+ * blocks does not forward receipt lookups.
  */
 export function isUnknowable(method: string): boolean {
   return looksInPool(method) || method === 'eth_getTransactionReceipt'
 }
 
-/** A client answers these from its pool too. */
+/** Returns true for methods that an execution client also serves from its transaction pool. */
 export function looksInPool(method: string): boolean {
   return POOL_LOOKUPS.has(method)
 }
@@ -24,19 +26,22 @@ const POOL_LOOKUPS: ReadonlySet<string> = new Set([
   'debug_getRawTransaction',
 ])
 
-/** The answer to a lookup says that there is no such transaction. */
+/** Returns true if the response to a lookup means that the transaction was not found. */
 export function isAbsent({ json }: Forwarded): boolean {
   return json === 'null' || json === '"0x"'
 }
 
-/** geth calls a transaction absent that is older than its index. A replica that cannot be asked now may have it. */
+/**
+ * Returns true if a "not found" may be wrong: geth reports it for transactions older than its index, and a
+ * replica that is currently unreachable may have them.
+ */
 export function mayHide({ method, isAtReplica }: ToForward, answer: Forwarded): boolean {
   return isAtReplica === true && isUnknowable(method) && isAbsent(answer)
 }
 
 /**
- * The answer as it is true at `head`. The replica has looked in every block from `chainFrom` up to the head, so a block of the client among those
- * numbers is of another branch.
+ * Rewrites a lookup response as of `head`. The replica has searched every block from `chainFrom` up to the
+ * head, so if the execution client returns a block in that range, it is on another branch.
  */
 export function atServedHead(
   method: string,
@@ -51,10 +56,13 @@ export function atServedHead(
   if (method === 'eth_getTransactionReceipt') return { kind: 'result', json: 'null' }
   return { kind: 'result', json: JSON.stringify(pendingObject(found)) }
 }
-/** Methods whose answer names the block of a transaction. */
+/** Methods whose result includes the block of a transaction. */
 const PLACED: ReadonlySet<string> = new Set(['eth_getTransactionReceipt', 'eth_getTransactionByHash'])
 
-/** A transaction as geth shows a pending one: without a block position, and with the price that it offers. */
+/**
+ * Formats a transaction as geth formats a pending one: without a block position, and with the gas price that
+ * it offers.
+ */
 export function pendingObject(transaction: Record<string, unknown>): Record<string, unknown> {
   const gasPrice = transaction['maxFeePerGas'] ?? transaction['gasPrice']
   const nowhere = { blockHash: null, blockNumber: null, blockTimestamp: null, transactionIndex: null }

@@ -1,7 +1,8 @@
 /**
- * Nodes or providers outside the cluster, for the calls that neither a replica nor a master's client can answer. They
- * are asked in their order. An upstream must be of this chain. A call names its block by hash, or else the upstream
- * must have the served head on its chain before and after the call. Nothing proves such an answer, so it is marked.
+ * Fallback to upstreams: nodes or providers outside the cluster, tried in the configured order for calls that
+ * neither a replica nor a master's execution client can serve. An upstream must be on the same chain. Unless
+ * a call identifies its block by hash, the served head must be canonical at the upstream both before and
+ * after the call. Upstream responses are unproven, and are marked as such.
  */
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -13,17 +14,23 @@ import { methodOf } from '#rpc/method-table.ts'
 import type { Forwarded, ToForward } from './ask-master.ts'
 import type { CallLimits, Endpoint } from './endpoint.ts'
 
-/** After this long an upstream is asked again for its chain, and for methods that it did not know. */
+/** How long an upstream's chain id and its list of unsupported methods are cached. */
 const LEARNED_MS_MAX = 600_000
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 const QUESTION_MS_MAX = 3_000
 const LOOK_MS = 250
 
-/** These may be gone at the next call. */
-const PASSING: readonly string[] = ['too many calls', 'no answer', 'lacks the served head']
+/** Failure reasons that may no longer apply at the next call. */
+const PASSING: readonly string[] = ['too many calls', 'no response', 'lacks the served head']
 
-/** Undefined if no upstream knows the answer, `away` if one that may know it could not be asked. */
-export type AskUpstreams = (call: ToForward, limits: CallLimits) => Promise<Forwarded | 'away' | undefined>
+/**
+ * Tries each upstream. Resolves to undefined if none has the result, or to `unreachable` if one that may have
+ * it could not be queried.
+ */
+export type AskUpstreams = (
+  call: ToForward,
+  limits: CallLimits,
+) => Promise<Forwarded | 'unreachable' | undefined>
 
 interface Learned {
   readonly atMs: number
@@ -45,11 +52,13 @@ export function createUpstreams(endpoints: readonly Endpoint[], parts: Parts): A
     let isAway = false
     for (const upstream of upstreams) {
       const answer = await upstream.ask(call, limits)
-      limits.asker.explain?.(`${upstream.endpoint.name}: ${typeof answer === 'string' ? answer : 'answered'}`)
+      limits.asker.explain?.(
+        `${upstream.endpoint.name}: ${typeof answer === 'string' ? answer : 'responded'}`,
+      )
       if (typeof answer !== 'string') return { ...answer, isUpstream: true }
       isAway ||= PASSING.includes(answer)
     }
-    return isAway ? 'away' : undefined
+    return isAway ? 'unreachable' : undefined
   }
 }
 
@@ -57,7 +66,8 @@ class Upstream {
   readonly endpoint: Endpoint
   readonly #parts: Parts
   /**
-   * Counts only the gateway's own probe, which follows each failure. So a user's heavy calls cannot open it.
+   * Counts only the gateway's own probe, which follows each failure, so that a caller's heavy calls cannot
+   * open the breaker.
    */
   readonly #breaker = new Breaker()
   #learned: Learned | undefined
@@ -67,19 +77,19 @@ class Upstream {
     this.#parts = parts
   }
 
-  /** A text says why there is no answer. */
+  /** Sends a call to this upstream. Returns its response, or a string with the reason why there is none. */
   async ask({ method, params, at }: ToForward, limits: CallLimits): Promise<Forwarded | string> {
     if (!this.endpoint.hasRoomFor(limits.asker)) return 'too many calls'
     const learned = await this.#learn(limits)
-    if (learned === undefined) return 'no answer'
-    if (!learned.isOurChain) return 'of another chain'
+    if (learned === undefined) return 'no response'
+    if (!learned.isOurChain) return 'wrong chain'
     if (learned.unknownMethods.has(method)) return 'lacks the method'
     if (!(await this.#has(at, limits))) return 'lacks the served head'
     const answer = await this.#call(method, params, limits)
-    if (answer === undefined) return 'no answer'
+    if (answer === undefined) return 'no response'
     if (answer.isUnknown) learned.unknownMethods.add(method)
     if (answer.isUnknown) return 'lacks the method'
-    // A pruned node says null too, so null does not show that an object is absent.
+    // A pruned node returns null too, so null does not prove that an object is absent.
     const isAbsent = answer.json === 'null' || (answer.json === '"0x"' && method.includes('RawTransaction'))
     if (answer.isElsewhere || isAbsent) return 'lacks the data'
     return (await this.#has(at, limits)) ? answer : 'lacks the served head'
@@ -108,11 +118,14 @@ class Upstream {
     const chainId = Number(said.json.replaceAll('"', ''))
     const isOurChain = chainId === links.identity()?.chainId
     if (!isOurChain)
-      log.error('an upstream is of another chain: correct --upstreams', { name: this.endpoint.name, chainId })
+      log.error('upstream is on a different chain: check --upstreams', { name: this.endpoint.name, chainId })
     return (this.#learned = { atMs: clock.nowMs(), isOurChain, unknownMethods: new Set() })
   }
 
-  /** Waits a moment for an upstream that gets the newest block later than the cluster. */
+  /**
+   * Checks that a block is canonical at the upstream. Waits briefly, because the upstream may receive the
+   * newest block later than the cluster.
+   */
   async #has(at: ToForward['at'], limits: CallLimits): Promise<boolean> {
     if (at === undefined) return true
     const { clock } = this.#parts

@@ -1,4 +1,7 @@
-/** Messages at the door `flip`, between gateways and their coordinator. Each is one JSON object. */
+/**
+ * Codec for the head switch protocol between gateways and their coordinator, and the schema of the head
+ * record. Each message is one JSON object.
+ */
 import * as v from 'valibot'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -10,23 +13,29 @@ export const FLIP_MESSAGE_BYTES_MAX = 8_192
 
 export interface FromGateway {
   readonly message: ToCoordinator
-  /** The index that the sender would serve by its own replicas. A coordinator that stays behind it resigns. */
+  /**
+   * The index of the head that the sender could serve from its own replicas. A coordinator that stays behind
+   * it resigns.
+   */
   readonly ready: number | undefined
-  /** Those that the sender could serve. An operator's switch waits for all gateways. */
+  /** The feeds that the sender could serve. An operator's feed switch waits for all gateways. */
   readonly feeds: readonly WholeFeed[]
 }
 
 export interface WholeFeed {
   readonly feed: string
-  /** A block number. */
+  /** Block number of the feed's head. */
   readonly head: number
 }
 
-/** The head record of a front in the control store. It is not written for a block, nor to keep a term. */
+/**
+ * A gateway group's record in the control store: its term, coordinator and members. It is not written for
+ * each block, nor to renew a term.
+ */
 export interface HeadRecord extends Term {
   /** Absent after the coordinator has resigned. */
   readonly holder?: { readonly id: string; readonly address: string } | undefined
-  /** A gateway misses the coordinator, which must remove this mark to keep its term. */
+  /** Set by a gateway that cannot reach the coordinator. The coordinator must clear it to keep its term. */
   readonly isDoubted: boolean
 }
 
@@ -69,12 +78,20 @@ export function encodeFlip(message: FromGateway | ToHolder): Uint8Array {
   return utf8(JSON.stringify(message))
 }
 
-/** @throws Fault door/protocol */
+/**
+ * Decodes a gateway's message to the coordinator.
+ *
+ * @throws Fault door/protocol if it is malformed
+ */
 export function decodeFromGateway(bytes: Uint8Array): FromGateway {
   return decode(bytes, fromGateway) as FromGateway
 }
 
-/** @throws Fault door/protocol */
+/**
+ * Decodes the coordinator's message to a gateway.
+ *
+ * @throws Fault door/protocol if it is malformed
+ */
 export function decodeToHolder(bytes: Uint8Array): ToHolder {
   return decode(bytes, toHolder) as ToHolder
 }
@@ -83,6 +100,6 @@ function decode(bytes: Uint8Array, shape: Schema): unknown {
   try {
     return parse(shape, JSON.parse(fromUtf8(bytes)), (problem) => new TypeError(`the message${problem}`))
   } catch (cause) {
-    throw new Fault('door/protocol', 'a message of another gateway is malformed', {}, { cause })
+    throw new Fault('door/protocol', 'received a malformed message from another gateway', {}, { cause })
   }
 }

@@ -1,12 +1,13 @@
 /**
- * Chooses the coordinator through the head record, without a lease of the control store
- * (docs/decisions/0024).
+ * Leader election for a gateway group: elects the coordinator by compare-and-set on the head record, without
+ * using a control store lease (docs/decisions/0024).
  *
- * The coordinator reads the record at each tick. A record with its term and no doubt gives it authority for a
- * short time, counted from the sending of the read. A gateway that misses the coordinator marks the record as
- * doubted. A live coordinator removes the mark. If the marked record stays unchanged for longer than
- * authority lasts, any gateway may take the next term. Each write is a compare-and-set, so two terms never
- * have authority at once.
+ * The coordinator reads the record on every tick. If the record has its term and is not marked as doubted,
+ * the coordinator has authority for a short time, measured from when it sent the read. A gateway that cannot
+ * reach the coordinator marks the record as doubted, and a live coordinator clears the mark. If the marked
+ * record stays unchanged for longer than authority lasts, any gateway may start the next term.
+ *
+ * Invariant: every write is a compare-and-set, so two terms never have authority at the same time.
  */
 import { type FrontStore, readFront, type StoredFront } from './store.ts'
 import type { Clock } from '#io/clock.ts'
@@ -16,7 +17,10 @@ import type { HeadRecord } from './codec.ts'
 import type { Lead } from './lead.ts'
 import { type FrontSettings, timesOf } from './options.ts'
 
-/** Stands for the members of a record that was deleted. It never reports, so their grants are waited out. */
+/**
+ * Placeholder for the members of a deleted record. It never reports, so the coordinator waits until their
+ * leases expire.
+ */
 const UNKNOWN_MEMBER = '?'
 
 export interface ElectionParts {
@@ -24,14 +28,17 @@ export interface ElectionParts {
   readonly clock: Clock
   /** Since when this gateway has waited for a message from the coordinator; Infinity if it is not waiting. */
   readonly silentSinceMs: () => number
-  /** The floor of this gateway's term; undefined while it is not fit to lead. */
+  /**
+   * Returns the floor (the lowest allowed head) for a new term, or undefined while this gateway is not fit to
+   * lead.
+   */
   readonly floorAfter: (floor: FrontHead | undefined) => FrontHead | undefined
   readonly follow: (holder: HeadRecord['holder']) => void
   readonly begin: (record: HeadRecord) => Lead
 }
 
 export class Election {
-  /** The newest that was read or written. */
+  /** The newest head record that was read or written. */
   record: HeadRecord | undefined
   lead: Lead | undefined
   readonly #settings: FrontSettings
@@ -47,7 +54,12 @@ export class Election {
     this.#parts = parts
   }
 
-  /** Once a tick, one at a time. @param address where this gateway listens. @throws Fault control/* */
+  /**
+   * Runs one election step. Call it once per tick, and never concurrently.
+   *
+   * @param address where this gateway listens for other gateways
+   * @throws Fault control/*
+   */
   async turn(address: string): Promise<void> {
     const { control, clock, follow } = this.#parts
     const { id, group, leaseDurationMs } = this.#settings
@@ -65,15 +77,17 @@ export class Election {
       this.#standFromMs = clock.nowMs() + leaseDurationMs
     }
     this.#endTerm()
-    // This gateway has resigned, or never learned that it had won.
+    // This gateway has resigned, or never received the confirmation that it had won.
     if (record?.holder?.id === id) return void (await stored.writeRecord({ ...record, holder: undefined }))
     follow(record?.holder)
     await this.#stand(stored, address)
   }
 
   /**
-   * Lets a successor begin at once. Call it when this gateway binds no more.
-   * @param high the latest head that it was granted. @throws Fault control/*
+   * Resigns, so that a successor can start at once. Call it after this gateway has stopped binding requests.
+   *
+   * @param high the latest head that this gateway held a lease on
+   * @throws Fault control/*
    */
   async leave(high: FrontHead | undefined): Promise<void> {
     const { id, group } = this.#settings
@@ -114,7 +128,7 @@ export class Election {
     const { writing, inheritedUntilMs } = lead.state
     const grantMsMax = sentMs < inheritedUntilMs ? record.grantMsMax : leaseDurationMs
     const authority = { kind: 'authority', untilMs: sentMs + timesOf(leaseDurationMs).authorityMs } as const
-    // Before the write, so that grants continue while the store is full.
+    // Renew authority before the write, so that leases are still issued while the control store is full.
     if (!record.isDoubted) lead.take(authority)
     if (record.isDoubted || writing !== undefined || grantMsMax !== record.grantMsMax) {
       if (!(await stored.writeRecord({ ...record, ...writing, grantMsMax, isDoubted: false }))) return
@@ -155,12 +169,15 @@ export class Election {
     follow(record.holder)
   }
 
-  /** A gateway that cannot reach a live coordinator doubts it once in each grant time. */
+  /**
+   * Marks the record as doubted. A gateway that cannot reach a live coordinator does so once per lease
+   * duration.
+   */
   async #doubt({ writeRecord }: StoredFront, record: HeadRecord): Promise<void> {
     const { clock, control } = this.#parts
     if (clock.nowMs() < this.#doubtFromMs || !this.#missesCoordinator()) return
     if (!(await writeRecord({ ...record, isDoubted: true }))) return
     this.#doubtFromMs = clock.nowMs() + this.#settings.leaseDurationMs
-    this.#see(await readFront(control, this.#settings.group)) // the wait begins with this read
+    this.#see(await readFront(control, this.#settings.group)) // the timeout starts with this read
   }
 }

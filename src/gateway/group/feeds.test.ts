@@ -9,7 +9,7 @@ import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
 import { Feeds } from './feeds.ts'
 
-test('only a dispute in the served feed raises the alarm of a held head', async () => {
+test('Feeds raises the head-held condition only for a dispute in the served feed', async () => {
   const clock = createVirtualClock()
   const nonces: number[] = []
   const conditions = createConditions(GATEWAY_CONDITIONS, { log: silent, gauge: { set() {} } })

@@ -1,4 +1,7 @@
-/** The feeds behind a front: one view for each cluster and generation of which a member is linked. */
+/**
+ * Tracks the feeds that a gateway group can serve: one `FeedView` for each cluster and generation with a
+ * connected member.
+ */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { covers, type NeededPart, unionOf } from '#chain/part.ts'
 import type { Random } from '#io/random.ts'
@@ -20,9 +23,9 @@ const STANDBY_HEADS_MAX = 256
 
 export interface FeedLine {
   readonly feed: string
-  /** The number of the block that it could serve. */
+  /** Number of the block that could be served from this feed. */
   readonly head: number | null
-  /** Those that hold that block. */
+  /** Number of replicas that have that block. */
   readonly replicas: number
 }
 
@@ -52,7 +55,10 @@ export class Feeds {
     this.#feeds.delete(feed)
   }
 
-  /** After a switch, subscribers hear of the heads that the new feed had meanwhile. */
+  /**
+   * Buffers a head move, so that after a feed switch subscribers are notified of the heads that the new feed
+   * had in the meantime.
+   */
   keepMove(move: HeadMove, feed: string): void {
     const { moves } = this.#open(feed)
     if (move.position > (moves.at(-1)?.position ?? -1)) moves.push(move)
@@ -63,7 +69,9 @@ export class Feeds {
     return this.#feeds.get(feed)?.moves ?? []
   }
 
-  /** The head that enough replicas of the feed hold, with its index after so many switches. */
+  /**
+   * Returns the head that enough replicas of the feed have, indexed for the given number of feed switches.
+   */
   ready(feed: string, switches: number): FrontHead | undefined {
     const state = this.#feeds.get(feed)?.view.state
     const head = state && servedHead(state)
@@ -76,12 +84,16 @@ export class Feeds {
     return state === undefined ? [] : holdersOf(state, decided)
   }
 
-  /** From now on `hasReachedEnd` refers to feed ends that are read after this call. */
+  /** Requests the end of each feed again. From now on, `hasReachedEnd` refers to the new responses. */
   readEndsAgain(): void {
     for (const { view } of this.#feeds.values()) view.take({ kind: 'readEnd', nonce: this.#nonce() })
   }
 
-  /** @param served undefined before the first head: then any feed counts */
+  /**
+   * Updates the condition for a stalled head.
+   *
+   * @param served the served feed; undefined before the first head, when any feed counts
+   */
   showHeld(served: string | undefined): void {
     const feeds = served === undefined ? [...this.#feeds.keys()] : [served]
     const [held] = feeds.flatMap((feed) => this.#feeds.get(feed)?.view.held() ?? [])
@@ -93,7 +105,7 @@ export class Feeds {
     return state !== undefined && hasReachedEnd(state)
   }
 
-  /** The oldest generation first. */
+  /** Summarizes each feed, oldest generation first. */
   lines(): FeedLine[] {
     return Array.from(this.#feeds, ([feed, { view }]) => ({
       feed,
@@ -102,12 +114,15 @@ export class Feeds {
     })).sort((a, b) => partsOfFeed(a.feed).generation - partsOfFeed(b.feed).generation)
   }
 
-  /** From now on a feed is whole only with the parts of the chain that these replicas hold. */
+  /**
+   * Records which parts of the chain these replicas hold. From now on, a feed is servable only if it has
+   * those parts too.
+   */
   noteServed(holders: readonly Entry[]): void {
     this.#servedPart = unionOf(this.#servedPart, partOf(holders))
   }
 
-  /** The feeds whose heads have replicas for every part of the chain that this gateway has served. */
+  /** Returns the feeds whose head is on replicas for every part of the chain that this gateway has served. */
   whole(): WholeFeed[] {
     return [...this.#feeds].flatMap(([feed, { view }]) => {
       const head = servedHead(view.state)

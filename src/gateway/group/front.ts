@@ -1,6 +1,8 @@
 /**
- * The head of a gateway that is one of several (docs/gateways.md). It binds requests under a read grant
- * (`read-grant.ts`). One gateway is elected (`election.ts`) to give the grants and move the head (`lead.ts`).
+ * Gateway group: several gateways that serve one head (docs/gateways.md). Each gateway binds requests under a
+ * read lease (`read-lease.ts`). One of them is elected as the coordinator (`leader-election.ts`), which
+ * issues the leases and advances the head (`coordinator-term.ts`).
+ *
  * Invariant: at any moment, all gateways that may bind a new request bind it to the same head.
  */
 import type { Burst } from '#chain/block/head-context.ts'
@@ -40,18 +42,22 @@ export interface FrontParts extends HeadParts, LinesParts, Pick<SwitcherParts, '
 
 export interface FrontStatus {
   readonly name: string
-  /** The `--id` of that gateway and the id of its life, as last read from the control store. */
+  /** The coordinator's `--id` and incarnation id, as last read from the control store. */
   readonly coordinator: string | null
   readonly isCoordinator: boolean
   readonly term: number | null
-  /** Of the served head. */
+  /** The feed of the served head. */
   readonly feed: string | null
   readonly feeds: readonly FeedLine[]
 }
 
-/** `isOwn`: it is served without a grant, under `--consistency session`. */
+/** `isOwn` marks a head that is served without a lease, under `--consistency session`. */
 type MarkedHead = FrontHead & { readonly isOwn?: true }
 
+/**
+ * Implements `Head` for a member of a gateway group: takes part in leader election, holds a read lease, and
+ * binds requests to the leased head.
+ */
 export class Front implements Head {
   readonly wait: Waits['wait']
   readonly #settings: FrontSettings
@@ -65,17 +71,20 @@ export class Front implements Head {
   readonly #election: Election
   /** When this gateway could first have served a head. */
   #fitMs = Infinity
-  /** When the served head last had a holder. */
+  /** When a replica last had the served head. */
   #heldMs = -Infinity
-  /** Counted in ticks, so that a gateway that was paused first tries to get a grant. */
+  /**
+   * Time without a lease. Counted in ticks, so that a gateway that was paused first gets a chance to renew.
+   */
   #ungrantedMs = 0
-  /** No grant has come for longer than a change of coordinator takes. */
+  /** True if no lease has arrived for longer than it takes to replace a coordinator. */
   #isCutOff = false
   #failure: Fault | undefined
 
-  /** Takes part in the front until the scope is closed. */
+  /** Joins the group, and leaves it when the scope is closed. */
   constructor(given: FrontSettings, parts: FrontParts, scope: Scope) {
-    // A restarted gateway cannot speak for the grants of its earlier run.
+    // Each incarnation gets a new id, because a restarted gateway cannot report on the leases of its previous
+    // run.
     const life = toHex(parts.random.bytes(LIFE_ID_BYTES)).slice(2)
     const settings = { ...given, id: `${given.id.slice(0, NAME_CHARACTERS_MAX)}/${life}` }
     this.#settings = settings
@@ -99,7 +108,7 @@ export class Front implements Head {
       follow: (holder) => lines.follow(holder),
       begin: (record) => new Lead(record, settings, { ...parts, feeds, lines, scope }),
     })
-    scope.spawn('share the head with other gateways', () => this.#run(scope))
+    scope.spawn('take part in the gateway group', () => this.#run(scope))
   }
 
   bind(arrivedMs: number, minBlock: number, burst?: Burst): DecidedHead | undefined {
@@ -118,7 +127,7 @@ export class Front implements Head {
   isReady(): boolean {
     const { head, holders } = this.#shown
     if (head === undefined || (this.#isCutOff && !head.isOwn)) return false
-    // A grant may come a moment before the statuses of the replicas that hold its head.
+    // A lease may arrive just before the statuses of the replicas that have its head.
     const own = this.#own()
     const isNew = this.#parts.clock.nowMs() < this.#heldMs + this.#settings.leaseDurationMs
     return holders.length > 0 || (isNew && own !== undefined && this.#feeds.holders(own).length > 0)
@@ -133,7 +142,10 @@ export class Front implements Head {
     if (this.#shown.head?.feed === feed) this.#learn(move, this.#shown.head)
   }
 
-  /** True for at most one gateway of the front at any moment. */
+  /**
+   * Returns whether this gateway is the acting coordinator. True for at most one gateway of the group at any
+   * moment.
+   */
   hasAuthority(): boolean {
     const { lead } = this.#election
     return lead !== undefined && this.#parts.clock.nowMs() < lead.state.authorityUntilMs
@@ -158,7 +170,7 @@ export class Front implements Head {
   async #run({ signal }: Scope): Promise<void> {
     const { clock } = this.#parts
     const listener = await this.#lines.listen()
-    // Ticks do not wait for the control store, and neither does the end of the process.
+    // Neither ticks nor shutdown wait for the control store.
     let turn: Promise<void> | undefined
     try {
       for (; ; await clock.sleep(this.#times.tickMs, signal)) {
@@ -171,7 +183,7 @@ export class Front implements Head {
       const timer = clock.after(this.#settings.leaseDurationMs, late.resolve)
       await Promise.race([this.#tolerate(this.#election.leave(this.#grant.head())), late.promise])
       timer.cancel()
-      await clock.sleep(this.#times.tickMs) // lets the last message leave
+      await clock.sleep(this.#times.tickMs) // allows the last message to be sent
       this.#lines.follow(undefined)
       await listener.close()
     }
@@ -244,7 +256,7 @@ export class Front implements Head {
     if (this.#show()) this.#waits.wake()
   }
 
-  /** @returns whether the head or its holders have changed */
+  /** Updates the served head and its holders, and returns whether either has changed. */
   #show(): boolean {
     const before = this.#shown.head
     const head = this.#settings.consistency === 'session' ? this.#headOfSession() : this.#grant.head()
@@ -257,7 +269,10 @@ export class Front implements Head {
     return this.#shown.set(head, holders)
   }
 
-  /** A gateway that has gone ahead alone keeps its own head until the front has reached it. */
+  /**
+   * Picks the head under `--consistency session`. A gateway that has advanced on its own keeps its head until
+   * the group catches up.
+   */
   #headOfSession(): MarkedHead | undefined {
     const before = this.#shown.head
     const granted = this.#grant.head()
@@ -268,7 +283,7 @@ export class Front implements Head {
     return head === undefined || head.isOwn ? head : { ...head, isOwn: true }
   }
 
-  /** The head that this gateway would serve alone. */
+  /** Returns the head that this gateway would serve if it were standalone. */
   #own(): FrontHead | undefined {
     const floor = this.#election.record?.floor
     const known = floor === undefined ? this.#shown.head : latest(floor, this.#grant.head())
@@ -283,7 +298,10 @@ export class Front implements Head {
     return own && granted && nextAfter(granted, own) !== own ? undefined : own
   }
 
-  /** A starting gateway first gives the replicas of the recorded feed, or of the oldest generation, time to be linked. */
+  /**
+   * Returns the floor for a new term. A starting gateway first allows time for the replicas of the recorded
+   * feed, or of the oldest generation, to connect.
+   */
   #floorAfter(floor: FrontHead | undefined): FrontHead | undefined {
     const own = this.#own()
     const isBest = own !== undefined && own.feed === (floor ?? this.#feeds.lines()[0])?.feed
@@ -291,7 +309,10 @@ export class Front implements Head {
     return isBest || hasWaited || this.#grant.head() !== undefined ? (floor ?? own) : undefined
   }
 
-  /** A request waits longer for a coordinator that is being replaced, and for a flip that waits out a grant. */
+  /**
+   * Extends a request's wait while the coordinator is being replaced, or while a head switch waits for a
+   * lease to expire.
+   */
   #graceMs(untilMs: number): number {
     const { tickMs, recoveryMs } = this.#times
     const nowMs = this.#parts.clock.nowMs()
@@ -305,7 +326,10 @@ export class Front implements Head {
   }
 }
 
-/** The index orders heads of two feeds only if the coordinator has compared them. */
+/**
+ * Returns whether `head` is at or after `own`. Indexes order the heads of two feeds only if the coordinator
+ * has compared them.
+ */
 function hasReached(head: FrontHead, own: FrontHead): boolean {
   if (head.feed === own.feed)
     return !isLater({ ...own, position: feedPositionOf(own) }, { ...head, position: feedPositionOf(head) })

@@ -1,4 +1,7 @@
-/** One term of this gateway as the coordinator. It drives the machine with the heads that this gateway's replicas hold. */
+/**
+ * One term of this gateway as the group's coordinator. It drives the coordinator state machine
+ * (`head/leases/coordinator.ts`) with the heads that this gateway's replicas have.
+ */
 import type { SwitchOrder } from './store.ts'
 import {
   type Coordinator,
@@ -19,11 +22,11 @@ export interface LeadParts extends SwitcherParts {
 }
 
 export class Lead {
-  /** To be read only. */
+  /** Read-only outside this class. */
   readonly state: Coordinator
   readonly #parts: LeadParts
   readonly #switcher: Switcher
-  /** An index that another gateway could serve, but this one cannot. */
+  /** A head index that another gateway could serve but this one cannot, and since when. */
   #missed: { readonly index: number; readonly sinceMs: number } | undefined
   #isOutranked = false
 
@@ -32,7 +35,7 @@ export class Lead {
     this.#parts = parts
     this.#switcher = new Switcher(this.state, settings, parts)
     parts.feeds.readEndsAgain()
-    parts.log.info('this gateway coordinates the front', { term: term.term })
+    parts.log.info('became coordinator of the gateway group', { term: term.term })
     parts.metrics.isCoordinator.set(1)
   }
 
@@ -44,13 +47,13 @@ export class Lead {
 
   hear(from: string, { message, ready = -1, feeds }: FromGateway): void {
     if (ready > this.#ownIndex()) this.#missed ??= { index: ready, sinceMs: this.#parts.clock.nowMs() }
-    // After the loss of the head record, terms begin again. Gateways ignore terms below their own.
+    // If the head record is lost, term numbers restart, and gateways ignore terms below their own.
     if (message.kind !== 'leave' && message.round.term > this.state.round.term) this.#isOutranked = true
     this.take({ kind: 'message', from, message })
     this.#switcher.hear(from, feeds)
   }
 
-  /** To be called when a feed may have a new head. */
+  /** Proposes the newest head to the state machine. Call it whenever a feed may have a new head. */
   propose(): void {
     const { feeds } = this.#parts
     const { ledger, ready, end } = this.state
@@ -61,12 +64,19 @@ export class Lead {
     if (told === undefined || !sameHead(head, told)) this.take({ kind: 'ready', head, isEnd })
   }
 
-  /** Works on a switch or a failover. @returns the answer to the order, if there is a new one */
+  /**
+   * Advances a feed switch or a failover.
+   *
+   * @returns the new response to the operator's order, if there is one
+   */
   steer(order: SwitchOrder | undefined): string | undefined {
     return this.#switcher.steer(order, (input) => this.take(input))
   }
 
-  /** False if another gateway would do better: a coordinator that is cut off from the replicas stops the head for all. */
+  /**
+   * Returns false if another gateway should take over: a coordinator that is cut off from the replicas stalls
+   * the head for the whole group.
+   */
   isFit(): boolean {
     if (this.#missed !== undefined && this.#missed.index <= this.#ownIndex()) this.#missed = undefined
     const behindMs = this.#parts.clock.nowMs() - (this.#missed?.sinceMs ?? Infinity)
@@ -79,7 +89,7 @@ export class Lead {
 
   end(): void {
     const { log, metrics, lines } = this.#parts
-    log.info('this gateway does not coordinate the front any more', { term: this.state.round.term })
+    log.info('stepped down as coordinator of the gateway group', { term: this.state.round.term })
     metrics.isCoordinator.set(0)
     lines.dropCallers()
   }

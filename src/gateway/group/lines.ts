@@ -1,4 +1,7 @@
-/** The connections of a front. Each gateway listens, and dials the coordinator. A message that cannot leave now is dropped. */
+/**
+ * Connections within a gateway group. Each gateway listens for the others and dials the coordinator. A
+ * message that cannot be sent immediately is dropped.
+ */
 import { greetHost, type GreetParts } from '#net/handshake.ts'
 import type { Host } from '#net/handshake-machine.ts'
 import { listenAtDoor } from '#net/listen.ts'
@@ -55,7 +58,11 @@ export class Lines {
     this.#scope = scope
   }
 
-  /** @throws Fault door/open, net/port-in-use, net/refused */
+  /**
+   * Starts listening for other gateways.
+   *
+   * @throws Fault door/open, net/port-in-use, net/refused
+   */
   listen(): ReturnType<typeof listenAtDoor> {
     const { id, groupListen, secret } = this.#settings
     const parts = this.#parts
@@ -85,7 +92,8 @@ export class Lines {
   }
 
   /**
-   * Dials this coordinator, unless a connection to it works. A silent connection may be dead without a reset.
+   * Dials the given coordinator unless a working connection to it exists. A silent connection is replaced,
+   * because it may be dead without a reset.
    */
   follow(holder: HeadRecord['holder']): void {
     const { id, leaseDurationMs } = this.#settings
@@ -116,7 +124,10 @@ export class Lines {
     else send(this.#callers.get(id), message)
   }
 
-  /** At the end of a term: the others then look for the next coordinator at once. */
+  /**
+   * Closes all inbound connections at the end of a term, so that the other gateways look for the next
+   * coordinator at once.
+   */
   dropCallers(): void {
     for (const connection of this.#callers.values()) connection.close()
   }
@@ -141,7 +152,10 @@ export class Lines {
   #begin(line: Line, connection: Connection, host: Host): void {
     const parts = this.#parts
     if (host.name !== line.id)
-      throw new Fault('net/unreachable', `${host.name} listens at the address of the coordinator ${line.id}`)
+      throw new Fault(
+        'net/unreachable',
+        `expected coordinator ${line.id} at this address, but found ${host.name}`,
+      )
     const hear = (bytes: Uint8Array): void => {
       line.heardMs = parts.clock.nowMs()
       parts.fromCoordinator(decodeToHolder(bytes))
@@ -162,7 +176,7 @@ function send(connection: Connection | undefined, message: FromGateway | ToHolde
     connection.send(encodeFlip(message))
 }
 
-/** A message to this process itself waits until the step that sent it is over. */
+/** Defers a message to this process itself until the step that sent it has finished. */
 function soon(deliver: () => void): void {
   void Promise.resolve().then(deliver)
 }

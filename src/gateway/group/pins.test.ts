@@ -24,7 +24,11 @@ import {
 } from '#gateway/testing/stub-replica.ts'
 import { resultText } from '#rpc/errors.ts'
 
-/** A gateway at block 105 that answers one request at a time. @param anvilAt the head of an anvil beside it */
+/**
+ * Starts a gateway at block 105 that serves one request at a time.
+ *
+ * @param anvilAt the head of an attached anvil node
+ */
 async function rig(anvilAt?: number) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
@@ -62,7 +66,7 @@ async function rig(anvilAt?: number) {
   const apply: StubReplica['apply'] = (head) => replicas.forEach((replica) => replica.apply(head))
   const answerBy = (answer: StubReplica['answer']): void =>
     replicas.forEach((replica) => (replica.answer = answer))
-  /** Sends two messages at once, and gives the blocks of their answers. */
+  /** Sends two messages at once, and returns the blocks of their responses. */
   const burst = async (tags: readonly unknown[] = ['latest', 'latest']): Promise<unknown[]> => {
     const socket = createTestSocket()
     new SocketSession(
@@ -79,7 +83,7 @@ async function rig(anvilAt?: number) {
   return { clock, replicas, post, apply, answerBy, burst }
 }
 
-test('a session is not answered from the old branch of the same height', async () => {
+test('a session is not served from the old branch at the same height', async () => {
   const [ahead, behind] = [await rig(), await rig()]
   const sibling = headAt(6, block(105, 1))
   ahead.apply(sibling)
@@ -90,20 +94,20 @@ test('a session is not answered from the old branch of the same height', async (
   assert.equal((await behind.post(session)).headers['x-block-hash'], sibling.head.hash)
 })
 
-test('a session of another feed counts by its block number', async () => {
+test('a session from another feed is compared by block number', async () => {
   const { post } = await rig()
   assert.equal((await post({ 'x-session': '105-999-far/1' })).status, 200)
   assert.equal((await post({ 'x-session': '106-1-far/1' })).status, 503)
 })
 
-test('a session of a feed that was made again counts once its block is final', async () => {
+test('a session from a recreated feed is accepted once its block is finalized', async () => {
   const { post } = await rig()
   const feed = String((await post({ 'x-session': 'new' })).headers['x-session']).replace('105-5-', '')
   assert.equal((await post({ 'x-session': `80-999-${feed}` })).status, 503)
   assert.equal((await post({ 'x-session': `79-999-${feed}` })).status, 200)
 })
 
-test('X-Max-Lag counts the blocks up to the highest that a member has', async () => {
+test('X-Max-Lag in blocks is measured from the highest block of any member', async () => {
   const { post, replicas, clock } = await rig()
   replicas[0]?.apply(headAt(8))
   await clock.advance(10)
@@ -113,7 +117,7 @@ test('X-Max-Lag counts the blocks up to the highest that a member has', async ()
   )
 })
 
-test("X-Max-Lag in seconds is the age of the head's timestamp", async () => {
+test('X-Max-Lag in seconds is measured from the timestamp of the head', async () => {
   const { post, answerBy, clock } = await rig()
   const json = resultText('1', `{"timestamp":"0x${Math.floor(clock.wallMs() / 1_000).toString(16)}"}`)
   answerBy(async (body, { head }) => ({ ...echoHead(body, head), items: [{ kind: 'answered', json }] }))
@@ -124,13 +128,13 @@ test("X-Max-Lag in seconds is the age of the head's timestamp", async () => {
   )
 })
 
-test('a malformed pin is an error, not a request without a pin', async () => {
+test('a malformed X-Session or X-Max-Lag header is rejected, not ignored', async () => {
   const { post } = await rig()
   for (const headers of [{ 'x-session': '12' }, { 'x-max-lag': '-1' }, { 'x-max-lag': '' }])
     assert.equal((await post(headers)).status, 400)
 })
 
-test('the messages of a burst share one block, though the head moves between them', async () => {
+test('the messages of a burst share one block, even if the head moves between them', async () => {
   const { burst, answerBy, apply, clock } = await rig()
   answerBy(async (body, { head }) => {
     apply(headAt(6))
@@ -146,7 +150,7 @@ test('the messages of a burst share one block, though the head moves between the
   )
 })
 
-test('a burst whose block is reorganised away goes on at the new head', async () => {
+test('a burst continues at the new head if its block is reorged out', async () => {
   const { burst, answerBy, apply } = await rig()
   answerBy(async (body, { head }) => {
     apply(headAt(6))
@@ -155,18 +159,18 @@ test('a burst whose block is reorganised away goes on at the new head', async ()
   assert.deepEqual(await burst(), [106, 106])
 })
 
-test("beside anvil, a read of latest leaves the block of its burst for the client's newer one", async () => {
+test('with anvil, a read of latest moves from the block of its burst to the newer block of the dev node', async () => {
   const { burst, apply, clock } = await rig(106)
   clock.after(50, () => apply(headAt(6)))
   assert.deepEqual(await burst(['0x69', 'latest']), [105, 106])
 })
 
-test('no pin holds back a call about the pool, but a batch with a read is refused as a whole', async () => {
-  const says = () => ({ result: 'said' })
+test('freshness headers do not delay pool calls, but a batch that includes a read is rejected as a whole', async () => {
+  const says = () => ({ result: 'ok' })
   await using stage = await openStage({ replicas: [{ says }], masters: [says] })
   for (const headers of [{ 'x-min-block': '999' }, { 'x-max-lag': '2' }, { 'x-session': '999-999-far/1' }]) {
     const alone = await stage.post(rpc('txpool_status'), { headers })
-    assert.deepEqual([alone.json.result, alone.ms, alone.headers['x-session']], ['said', 0, undefined])
+    assert.deepEqual([alone.json.result, alone.ms, alone.headers['x-session']], ['ok', 0, undefined])
   }
   const batch = [rpc('txpool_content'), rpc('eth_blockNumber')]
   assert.equal((await stage.post(batch, { headers: { 'x-max-lag': '2' } })).status, 503)

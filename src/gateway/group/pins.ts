@@ -1,6 +1,7 @@
 /**
- * The request headers `X-Session` and `X-Max-Lag` (docs/clients.md). Each names the oldest head that a client accepts.
- * The served head never goes back, so a request first waits for such a head, and is then answered like any other.
+ * Freshness requirements from the request headers `X-Session` and `X-Max-Lag` (docs/clients.md). Each header
+ * pins the oldest head that a caller accepts. The served head never moves back, so a request first waits for
+ * such a head and is then served like any other.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { type AskBody, resultOf } from '#rpc/subscriptions/read-block.ts'
@@ -20,14 +21,18 @@ export interface Pin {
   readonly lagSeconds: number
 }
 
-/** @returns undefined without both headers, and a text if one is invalid */
+/**
+ * Parses the two headers.
+ *
+ * @returns undefined if both are absent, or an error message if one is invalid
+ */
 export function pinIn(session: string | undefined, lag: string | undefined): Pin | string | undefined {
   if (session === undefined && lag === undefined) return undefined
   const [isSession, number, position, feed] = SESSION.exec(session ?? 'new') ?? []
   const [isLag, amount, unit] = LAG.exec(lag ?? '') ?? []
-  if (!isSession) return 'X-Session is "new", or the X-Session of an earlier response'
+  if (!isSession) return 'X-Session must be "new" or the X-Session of an earlier response'
   if (!isLag && lag !== undefined)
-    return 'X-Max-Lag is a number of blocks, such as 2, or of seconds, such as 30s'
+    return 'X-Max-Lag must be a number of blocks, such as 2, or of seconds, such as 30s'
   return {
     session: feed === undefined ? undefined : { number: Number(number), position: Number(position), feed },
     lagBlocks: unit === '' ? Number(amount) : Infinity,
@@ -37,7 +42,7 @@ export function pinIn(session: string | undefined, lag: string | undefined): Pin
 
 export interface PinsParts {
   readonly head: Head
-  /** All linked replicas and masters. */
+  /** Returns all connected replicas and masters. */
   readonly members: () => readonly Link[]
   readonly feedOf: (head: HeadContext) => string
   readonly ask: AskBody
@@ -52,7 +57,7 @@ export class Pins {
     this.#parts = parts
   }
 
-  /** Whether a head that the client accepts is served within the time that a request may wait. */
+  /** Waits until the served head satisfies the pin. Returns false on timeout. */
   async reach({ session, lagBlocks, lagSeconds }: Pin, signal: AbortSignal): Promise<boolean> {
     const { head, clock } = this.#parts
     const untilMs = clock.nowMs() + gatewayLimits.headWaitMaxMs.value
@@ -72,14 +77,15 @@ export class Pins {
     return false
   }
 
-  /** The `X-Session` of an answer at this head. */
+  /** Returns the `X-Session` header for a response at this head. */
   sessionAt(at: HeadContext): string {
     return `${at.head.number}-${feedPositionOf(at)}-${encodeURI(this.#parts.feedOf(at))}`
   }
 
   /**
-   * Positions also order the branches of a reorganisation. Two feeds have only block numbers in common. A lost feed
-   * may be made again under its name, with lower positions, so these do not count below the finalized block.
+   * Returns whether a head is at or after the session's head. Within one feed, positions also order the
+   * branches of a reorg; two feeds have only block numbers in common. A lost feed may be recreated under the
+   * same name with lower positions, so positions are ignored below the finalized block.
    */
   #continues(at: HeadContext, session: Pin['session']): boolean {
     if (session === undefined || at.finalized.number > session.number) return true
@@ -87,7 +93,10 @@ export class Pins {
     return ((isSameFeed && feedPositionOf(at) - session.position) || at.head.number - session.number) >= 0
   }
 
-  /** The highest block of an execution client. Replicas count only without a master, because one may be wrong. */
+  /**
+   * Returns the highest block of any execution client. Replicas count only if there is no master, because a
+   * replica may be wrong.
+   */
   #highest(): number {
     const statuses = this.#parts.members().flatMap((link) => link.heard()?.status ?? [])
     const clients = statuses.flatMap((one) => (one.kind === 'masterStatus' ? one.client.number : []))
@@ -95,7 +104,7 @@ export class Pins {
     return Math.max(0, ...(clients.length > 0 ? clients : replicas))
   }
 
-  /** One read for each head, shared by all requests. */
+  /** Reads the timestamp of a head, once per head for all requests. */
   async #timestampOf({ head: { hash } }: HeadContext): Promise<number | undefined> {
     const read = async (): Promise<number | undefined> => {
       const body = utf8(

@@ -1,4 +1,7 @@
-/** This gateway's read grant: it drives the holder's machine, asks in time, and notices a silent coordinator. */
+/**
+ * This gateway's read lease, which allows it to bind requests to the group's head. Drives the holder state
+ * machine (`head/leases/holder.ts`), renews the lease in time, and detects an unresponsive coordinator.
+ */
 import type { Clock } from '#io/clock.ts'
 import { ask, bind, createHolder, renounce, stepHolder } from '#gateway/head/leases/holder.ts'
 import {
@@ -17,12 +20,15 @@ export interface ReadGrantParts {
   readonly clock: Clock
   readonly metrics: GatewayMetrics
   readonly send: (message: ToCoordinator) => void
-  /** Deadlines on the monotonic clock cannot be trusted. */
+  /** Called after a suspected suspend, when deadlines on the monotonic clock can no longer be trusted. */
   readonly suspended: () => void
 }
 
 export class ReadGrant {
-  /** Since when a request has waited for any message from the coordinator; Infinity if none is waiting. */
+  /**
+   * Since when a lease request has been waiting for any message from the coordinator; Infinity if none is
+   * waiting.
+   */
   silentSinceMs = -Infinity
   readonly #holder = createHolder()
   readonly #times: ReturnType<typeof timesOf>
@@ -38,18 +44,21 @@ export class ReadGrant {
     this.#parts = parts
   }
 
-  /** The head of the newest grant, even if the grant has expired. */
+  /** Returns the head of the newest lease, even if that lease has expired. */
   head(): FrontHead | undefined {
     return this.#holder.head
   }
 
-  /** Asks for a grant if the request must wait. Requests that come meanwhile share the next ask. */
+  /**
+   * Returns the leased head, or requests a lease and returns undefined. Requests that arrive in the meantime
+   * share the next lease request.
+   */
   bind(arrivedMs: number): FrontHead | undefined {
     if (this.#parts.clock.wallMs() - arrivedMs > this.#wallAheadMs + JUMP_MS) this.checkClock()
     const head = bind(this.#holder, arrivedMs)
     if (head !== undefined || this.#isAsking) return head
     this.#isAsking = true
-    void Promise.resolve().then(() => this.ask()) // after the other requests of this turn have read the clock
+    void Promise.resolve().then(() => this.ask()) // after the other requests of this event loop turn have read the clock
     return undefined
   }
 
@@ -61,7 +70,7 @@ export class ReadGrant {
     if (!this.#hasLeft) this.#send(ask(this.#holder, this.#parts.clock.nowMs()))
   }
 
-  /** @returns whether the message has answered an ask */
+  /** Handles a message from the coordinator, and returns whether it fulfilled a lease request. */
   hear(message: ToHolder): boolean {
     const { clock, metrics } = this.#parts
     if (this.#hasLeft || compareRounds(message.round, this.#holder.round) < 0) return false
@@ -72,7 +81,7 @@ export class ReadGrant {
     if (reply !== undefined) this.#send(reply)
     if (message.kind === 'close') this.#closedMs ??= nowMs
     if (message.kind !== 'grant' || message.nonce === 0) return false
-    // Otherwise each late grant would cause one more ask, and a backlog would never shrink.
+    // Otherwise each late lease would trigger another request, and a backlog would never shrink.
     this.#isAsking = message.nonce < this.#holder.nonce
     if (message.forMs === 0) metrics.zeroLengthLeases.add(1)
     if (this.#closedMs !== undefined) metrics.headSwitchDuration.observe((nowMs - this.#closedMs) / 1_000)
@@ -86,7 +95,10 @@ export class ReadGrant {
     if (this.#parts.clock.nowMs() >= this.#askedMs + (this.#isAsking ? tickMs / 2 : renewMs)) this.ask()
   }
 
-  /** A safety net, not a proof: the wall clock of a resumed machine may be corrected late. */
+  /**
+   * Gives up the lease if the wall clock has jumped. This is a safety net, not a guarantee: the wall clock of
+   * a resumed machine may be corrected late.
+   */
   checkClock(): void {
     const { clock, suspended } = this.#parts
     const aheadMs = clock.wallMs() - clock.nowMs()
@@ -97,7 +109,7 @@ export class ReadGrant {
     suspended()
   }
 
-  /** Gives the grant back for good, so that no flip waits for it. */
+  /** Releases the lease permanently, so that no head switch waits for it. */
   leave(): void {
     this.#hasLeft = true
     renounce(this.#holder)

@@ -1,4 +1,4 @@
-/** Asks one replica of a feed that is not served about its chain. */
+/** Reads a block hash from a replica of a standby feed, to compare that feed's chain with the served one. */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { resultOf } from '#rpc/subscriptions/read-block.ts'
@@ -7,7 +7,10 @@ import type { Link } from '#link/client.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 
-/** The hash of a block on the chain of `head`; undefined if the replica does not tell it in time. */
+/**
+ * Returns the hash of block `number` on the chain of `head`, or undefined if the replica does not return it
+ * in time.
+ */
 export async function readHash(
   link: Link | undefined,
   head: HeadContext,

@@ -1,7 +1,7 @@
 /**
- * What a front, a set of gateways with one head, keeps in the control store (docs/gateways.md):
+ * The keys that a gateway group keeps in the control store (docs/gateways.md):
  *   fronts/NAME/head     the head record
- *   fronts/NAME/switch   an operator's order to serve another feed, while its command runs
+ *   fronts/NAME/switch   an operator's order to serve another feed, while that command runs
  */
 import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
@@ -12,19 +12,19 @@ import { type HeadRecord, headRecordShape } from './codec.ts'
 import { CONFIG, generationsIn, useGeneration } from '#control/client/tables.ts'
 
 const LOOK_MS = 100
-/** The order of a command that was killed ends after this time. */
+/** TTL of an order, so that it expires if its command is killed. */
 const ORDER_MS = 5_000
 
 export interface WantedFeed {
   readonly cluster?: string | undefined
   readonly generation?: number | undefined
-  /** The feed is not compared with the served head. */
+  /** Skips the comparison of the feed with the served head. */
   readonly isForced?: boolean | undefined
 }
 
 export interface SwitchOrder extends WantedFeed {
   readonly lease: string
-  /** From the coordinator: SWITCHED, or why it waits. */
+  /** The coordinator's response: `SWITCHED`, or the reason why it is waiting. */
   readonly answer?: string | undefined
 }
 
@@ -38,20 +38,29 @@ const orderShape = v.strictObject({
   answer: v.optional(boundedString(1, 4_096)),
 })
 
-/** Gateways need no leases and no watches. */
+/** The subset of the control store that gateways use. They need neither its leases nor its watches. */
 export type FrontStore = Pick<Control, 'list' | 'write'>
 
 export interface StoredFront {
   readonly record: HeadRecord | undefined
-  /** Of the record; 0 without one. */
+  /** Revision of the head record, or 0 if there is none. */
   readonly revision: number
   readonly order: SwitchOrder | undefined
-  /** Each writes only if its key is still as it was read, and tells whether it has. @throws Fault control/* */
+  /**
+   * Compare-and-set, like `writeOrder`: writes only if the key is unchanged since the read, and returns
+   * whether it did.
+   *
+   * @throws Fault control/*
+   */
   writeRecord(record: HeadRecord): Promise<boolean>
   writeOrder(order: SwitchOrder): Promise<boolean>
 }
 
-/** A linearizable read. @throws Fault control/* */
+/**
+ * Reads a gateway group's head record and switch order with one linearizable read.
+ *
+ * @throws Fault control/invalid if the record cannot be decoded, or another control/* if the read fails
+ */
 export async function readFront(control: FrontStore, group: string): Promise<StoredFront> {
   const prefix = `fronts/${group}/`
   const { items } = await control.list(prefix)
@@ -64,7 +73,7 @@ export async function readFront(control: FrontStore, group: string): Promise<Sto
   if (found === undefined && head.revision > 0)
     throw new Fault(
       'control/invalid',
-      `${head.key} is no head record of this release: give the gateways another --group`,
+      `cannot decode ${head.key} as a head record of this release: start the gateways with a different --group`,
     )
   return {
     record: found,
@@ -89,15 +98,17 @@ function valueOf<T>({ value }: Item, shape: Schema): T | undefined {
 export interface SwitchParts {
   readonly control: Control
   readonly clock: Clock
-  /** Hears each new reason for waiting. */
+  /** Called with each new reason why the switch is waiting. */
   readonly waits?: (why: string) => void
 }
 
 /**
- * Orders the gateways to serve another feed, and resolves when none binds a request to the old one. The generation
- * then becomes the current one of the control store, if that has its plan. The call may be repeated.
- * @returns a head of the new feed that has been reached
- * @throws Fault switch/no-front, switch/timeout, control/*
+ * Orders the gateways to serve another feed, and resolves once none binds requests to the old one. The
+ * generation then becomes the current one in the control store, if the store has its plan. The call is
+ * idempotent.
+ *
+ * @returns a head of the new feed that the gateways have reached
+ * @throws Fault switch/no-group, switch/timeout, control/*
  */
 export async function switchFeed(
   {
@@ -111,7 +122,7 @@ export async function switchFeed(
 ): Promise<HeadRecord['floor']> {
   const untilMs = clock.nowMs() + timeoutMs
   let lease = (await control.grant(ORDER_MS)).id
-  let why = 'no gateway has answered'
+  let why = 'no gateway has responded'
   try {
     for (; clock.nowMs() < untilMs; await clock.sleep(LOOK_MS)) {
       if (!(await control.renew(lease))) lease = (await control.grant(ORDER_MS)).id
@@ -122,7 +133,7 @@ export async function switchFeed(
           `no gateway has served the front "${group}": start the gateways with this --control and --group`,
         )
       if (order === undefined) await writeOrder({ cluster, generation, isForced, lease })
-      const answer = order && order.lease !== lease ? 'another switch is under way' : order?.answer
+      const answer = order && order.lease !== lease ? 'another switch is in progress' : order?.answer
       if (answer === SWITCHED) {
         await makeCurrent(control, generation)
         return found.floor

@@ -1,6 +1,7 @@
 /**
- * The coordinator's choice of a feed: on an operator's order, or when the served feed has fallen behind. The
- * served head stands still while a replica of the other feed is asked whether its chain has the served blocks.
+ * Feed switch and failover: the coordinator moves the group to another feed on an operator's order, or when
+ * the served feed has fallen behind. The served head is paused while a replica of the other feed is queried
+ * to check that its chain contains the served blocks.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { SWITCHED, type SwitchOrder } from './store.ts'
@@ -16,22 +17,28 @@ import type { WholeFeed } from './codec.ts'
 import { type Feeds, partsOfFeed } from './feeds.ts'
 import type { FrontSettings } from './options.ts'
 
-/** A feed that is always a moment late never reaches a moving head. So the head waits for a feed that is this near. */
+/**
+ * A feed that is always slightly late never reaches a moving head, so the head pauses for a feed within this
+ * many blocks.
+ */
 const NEAR_BLOCKS = 4
-/** The head waits for one grant time, once in this many grant times. */
+/** The head pauses for one lease duration, at most once in this many lease durations. */
 const WAIT_EVERY_GRANTS = 10
 
 const WHY = {
   behind: 'has not reached the served block',
   lessFinal: 'has not reached the served safe and finalized blocks',
-  unknown: 'cannot tell whether its chain has the served blocks',
-  beside: 'has another block at the served height',
+  unknown: 'could not be checked for the served blocks',
+  beside: 'has a different block at the served height',
   conflict: 'does not have the served finalized block: it follows another chain',
 } satisfies Record<Objection, string>
 
 export interface SwitcherParts {
   readonly feeds: Feeds
-  /** The hash of a block on the chain of `at`, by the replica at `address`; undefined if that does not tell in time. */
+  /**
+   * Reads a block hash on the chain of `at` from the replica at `address`. Resolves to undefined if it is not
+   * returned in time.
+   */
   readonly hashAt: (address: string, at: FrontHead, number: number) => Promise<BlockHash | undefined>
   readonly clock: Clock
   readonly random: Random
@@ -43,19 +50,22 @@ export interface SwitcherParts {
 type Switch = CoordinatorInput & { kind: 'switch' }
 
 export class Switcher {
-  /** The feed that should be served is one that only other gateways reach. */
+  /** True if the feed that should be served is reachable only by other gateways. */
   lacksFeed = false
   readonly #state: Coordinator
   readonly #settings: FrontSettings
   readonly #parts: SwitcherParts
-  /** A comparison under way, or its good result. */
+  /** A comparison in progress, or the switch that it has approved. */
   #attempt: 'comparing' | Switch | undefined
   #refused: { readonly why: string; readonly untilMs: number } | undefined
   readonly #linked = new Map<string, readonly WholeFeed[]>()
-  /** The lease of the last forced order. Force also works on the served feed, which may have been begun again. */
+  /**
+   * The control store lease of the last forced order. A forced switch also applies to the served feed, which
+   * may have been recreated.
+   */
   #forced: string | undefined
   #waitsSinceMs = -Infinity
-  /** The served feed has not reached this block number, which another feed had at that time. */
+  /** A block number that another feed had at `sinceMs`, and that the served feed has not reached yet. */
   #behind: { readonly number: number; readonly sinceMs: number } | undefined
 
   constructor(state: Coordinator, settings: FrontSettings, parts: SwitcherParts) {
@@ -71,7 +81,11 @@ export class Switcher {
     )
   }
 
-  /** Once a tick. @returns the answer to the order, if there is a new one */
+  /**
+   * Advances a feed switch or a failover. Call it once per tick.
+   *
+   * @returns the new response to the operator's order, if there is one
+   */
   steer(order: SwitchOrder | undefined, take: (input: Switch) => void): string | undefined {
     const { phase, ledger, writing } = this.#state
     if (typeof this.#attempt === 'object' && writing === undefined) this.#finish(this.#attempt, take)
@@ -85,7 +99,7 @@ export class Switcher {
     return answer
   }
 
-  /** Notes the feeds of which a gateway has ready replicas. */
+  /** Records the feeds for which a gateway has ready replicas. */
   hear(gateway: string, feeds: readonly WholeFeed[]): void {
     this.#linked.set(gateway, feeds)
     for (const id of this.#linked.keys()) if (!this.#state.seats.has(id)) this.#linked.delete(id)
@@ -100,8 +114,9 @@ export class Switcher {
     const isForced = order.isForced === true && order.lease !== this.#forced
     if (!isForced && isWanted(this.#state.ledger.floor)) return served && SWITCHED
     const [to, second] = this.#candidates().filter(isWanted)
-    if (to === undefined) return 'the coordinator has no link to a ready replica of that feed'
-    if (second !== undefined) return `${to.feed} and ${second.feed} both fit: give --cluster and --generation`
+    if (to === undefined) return 'the coordinator is not connected to a ready replica of that feed'
+    if (second !== undefined)
+      return `both ${to.feed} and ${second.feed} match: specify --cluster and --generation`
     if (isForced) {
       this.#forced = order.lease
       this.#attempt = { kind: 'switch', from: 'any', to }
@@ -110,7 +125,7 @@ export class Switcher {
     const [unlinked] =
       [...this.#linked].find(([, feeds]) => feeds.every(({ feed }) => feed !== to.feed)) ?? []
     if (unlinked !== undefined)
-      return `${unlinked} has no link to ready replicas of ${to.feed} for all that it serves`
+      return `${unlinked} is not connected to ready replicas of ${to.feed} for all the data that it serves`
     if (served === undefined)
       return 'the served head is unknown while the old feed cannot be read: see --failover-mode'
     const early = objectionByNumbers(served, to)
@@ -123,7 +138,7 @@ export class Switcher {
   #failOver(served: FrontHead): void {
     const { feeds, clock, random } = this.#parts
     const { failoverMs } = this.#settings
-    // Judge by the feed's own head, because a dead gateway also stalls the served head.
+    // Compare with the feed's own head, because a dead gateway also stalls the served head.
     const own = feeds.ready(served.feed, switchesOf(served)) ?? served
     const mine = new Set(feeds.whole().map(({ feed }) => feed))
     const isBetter = (number: number): boolean => number > own.head.number || !mine.has(served.feed)
@@ -134,7 +149,7 @@ export class Switcher {
       const beatsOwn = better.every((to) => feed === served.feed && head >= to.head.number)
       return !mine.has(feed) && head >= served.head.number && isBetter(head) && beatsOwn
     })
-    // A feed that has lost a part of the chain may still move, and be ahead of the others for moments.
+    // A feed that has lost a part of the chain may still advance, and briefly be ahead of the others.
     const ahead = [...better.map((to) => to.head.number), ...elsewhere.map(({ head }) => head)]
     const isWhole = mine.has(served.feed)
     if (failoverMs === 0 || (isWhole && ahead.length === 0)) this.#behind = undefined
@@ -145,7 +160,9 @@ export class Switcher {
     else if (better.length > 0) this.#compare(served, anyOf(better, random))
   }
 
-  /** The heads of the feeds that have a replica, with the index that a switch would give them. */
+  /**
+   * Returns the heads of the feeds that have a replica, each with the index that it would get from a switch.
+   */
   #candidates(): FrontHead[] {
     const { feeds } = this.#parts
     const { floor } = this.#state.ledger
@@ -155,7 +172,10 @@ export class Switcher {
       .flatMap(({ feed }) => feeds.ready(feed, switchesOf(floor) + 1) ?? [])
   }
 
-  /** @returns why the last comparison failed, if that was a moment ago */
+  /**
+   * Starts comparing the chains of two feeds. If the last comparison failed recently, returns its reason
+   * instead.
+   */
   #compare(from: FrontHead, to: FrontHead): string | undefined {
     const { feeds, hashAt, clock, random, log, scope } = this.#parts
     if (this.#refused !== undefined && clock.nowMs() < this.#refused.untilMs) return this.#refused.why
@@ -177,7 +197,7 @@ export class Switcher {
       this.#attempt = objection === undefined ? { kind: 'switch', from, to } : undefined
       if (objection === undefined) return
       const why = `${to.feed} ${WHY[objection]}`
-      if (why !== this.#refused?.why) log.warn('another feed cannot be served yet', { why })
+      if (why !== this.#refused?.why) log.warn('cannot switch to another feed yet', { why })
       this.#refused = { why, untilMs: clock.nowMs() + this.#settings.leaseDurationMs }
     })
     return undefined
@@ -189,7 +209,7 @@ export class Switcher {
     this.#attempt = undefined
     take(attempt)
     if (this.#state.writing?.floor !== to) return // the served head has moved meanwhile
-    log.warn('the gateways switch to another feed', {
+    log.warn('switching gateway group to another feed', {
       from: this.#state.ledger.floor.feed,
       to: to.feed,
       block: to.head.number,
@@ -200,7 +220,7 @@ export class Switcher {
   }
 }
 
-/** A random choice, so that a candidate that always fails does not hide the others. */
+/** Picks at random, so that a candidate that always fails does not starve the others. */
 function anyOf<T>(some: readonly T[], random: Random): T {
   return some[Math.floor(random.unit() * some.length)] as T
 }

@@ -1,6 +1,7 @@
 /**
- * One feed as this gateway sees it. It gives the statuses of replicas and masters and the time to the machine of the served head, and
- * carries out its effects. It reads the time when something happens and never keeps it.
+ * The gateway's view of one feed. It drives the served-head state machine with the statuses of replicas and
+ * masters and with the current time, and executes the machine's effects. The clock is read for each input and
+ * never cached.
  */
 import { unreachable } from '#lib/assert.ts'
 import type { Clock, Timer } from '#io/clock.ts'
@@ -17,9 +18,9 @@ import {
 import type { GatewayConditions, GatewayMetrics } from '#gateway/metrics.ts'
 
 export interface FeedView {
-  /** To be read only. */
+  /** Read-only for users of the view. */
   readonly state: ServedHead
-  /** Why its head stands still; undefined while it does not. */
+  /** Returns why the head is stalled, or undefined if it is not. */
   held(): Held | undefined
   take(input: FeedInput): void
   close(): void
@@ -36,22 +37,30 @@ export interface FeedViewParts {
   readonly metrics: GatewayMetrics
   readonly conditions: GatewayConditions
   readonly askFeedEnd: (address: string, nonce: number) => void
-  /** Requests under way at this address are asked elsewhere. */
+  /** Abandons the requests in flight at this address, so that they are retried elsewhere. */
   readonly giveUp: (address: string) => void
 }
 
 const WHY_HELD = {
   disputed:
-    'replicas name different heads for one feed position, and no master confirms one: compare their releases and options',
-  unconfirmed: 'too few replicas have reached it, and no master confirms it: see why the others lag',
-  refused: 'its finalized block is below the one that was served, or no trusted replica holds it',
+    'replicas report different heads for the same feed position and no master confirms one: compare their releases and options',
+  unconfirmed:
+    'too few replicas have reached the newer head and no master confirms it: check why the others lag',
+  refused: 'the newer head has a lower finalized block than the served one, or no trusted replica has it',
 } satisfies Record<HeldWhy, string>
 
-/** @param changed called after each input, also if that has changed nothing */
+/**
+ * Creates the view of one feed.
+ *
+ * @param changed called after every input, even one that changed nothing
+ */
 export function createFeedView(nonce: number, parts: FeedViewParts, changed: () => void): FeedView {
   const { clock } = parts
   const state = createServedHead(nonce)
-  /** Silent, and perhaps only slow: their requests stay with them until another replica can be asked. */
+  /**
+   * Unresponsive streams, which may only be slow. Their requests are not abandoned until another replica is
+   * available.
+   */
   const silent = new Set<string>()
   let timer: Timer | undefined
   let held: Held | undefined
@@ -78,7 +87,11 @@ export function createFeedView(nonce: number, parts: FeedViewParts, changed: () 
   return { state, take, held: () => held, close: () => timer?.cancel() }
 }
 
-/** @param held of the feed that is served: a dispute in another one is no alarm */
+/**
+ * Sets or clears the condition and the metric for a stalled head.
+ *
+ * @param held the stall of the served feed; a dispute in another feed raises no alert
+ */
 export function showHeld({ conditions, metrics }: FeedViewParts, held: Held | undefined): void {
   const isHeld = held !== undefined
   if (conditions.has('gateway/head-held') === isHeld) return
@@ -86,7 +99,10 @@ export function showHeld({ conditions, metrics }: FeedViewParts, held: Held | un
   metrics.headStalled.set(Number(isHeld))
 }
 
-/** Carries out one effect: logs and counts it, and tells the parts of the gateway that it concerns. */
+/**
+ * Returns the function that executes one effect: it logs the effect, counts it and notifies the affected
+ * components.
+ */
 function createEffects(
   { log, metrics, ...parts }: FeedViewParts,
   own: {
@@ -102,11 +118,11 @@ function createEffects(
       case 'askFeedEnd':
         return parts.askFeedEnd(effect.id, effect.nonce)
       case 'evict':
-        log.warn('a replica is silent and is not asked any more', { address: effect.id })
+        log.warn('replica is unresponsive, removed from routing', { address: effect.id })
         metrics.linkEvictions.add(1)
         return own.evicted(effect.id)
       case 'distrust':
-        log.error('a replica or master names another head than most replicas', {
+        log.error('replica or master reports a different head than the majority of replicas', {
           code: 'gateway/wrong-replica',
           address: effect.group,
           position: effect.position,
@@ -114,7 +130,7 @@ function createEffects(
         metrics.headMismatches.add(1)
         return effect.streams.forEach(parts.giveUp)
       case 'trust':
-        log.info('a replica or master has agreed for long enough and is trusted again', {
+        log.info('replica or master agrees with the majority again and is trusted', {
           address: effect.group,
         })
         return

@@ -20,7 +20,7 @@ function rig(clock: Clock, log: Logger = silent) {
     giveUp: (address) => givenUp.push(address),
     moved: () => {},
   })
-  /** Says that this replica stands at a position, on a branch of its own if one is given. */
+  /** Reports this replica at a feed position, optionally on a branch of its own. */
   const say = (id: string, position: number, branch = 0, group = id): void =>
     head.take({
       ...{ kind: 'status', id, group, role: 'replica', applied: position + 1, routable: true },
@@ -29,7 +29,7 @@ function rig(clock: Clock, log: Logger = silent) {
   return { head, say, givenUp, meter }
 }
 
-/** A clock of a process that can stand still: timers fire late, and only when told to. */
+/** A manual clock for a process that can be paused: timers fire late, and only on demand. */
 function createHandClock() {
   let nowMs = 0
   let timers: { readonly atMs: number; readonly fire: () => void }[] = []
@@ -45,7 +45,7 @@ function createHandClock() {
   }
   return {
     clock,
-    /** Time that passes without a turn of the process. */
+    /** Advances time without running the event loop. */
     standStill: (untilMs: number) => (nowMs = untilMs),
     fireDue() {
       const due = timers.filter(({ atMs }) => atMs <= nowMs)
@@ -55,7 +55,7 @@ function createHandClock() {
   }
 }
 
-test('a gateway that stood still gives up no replica whose status waits in its socket', () => {
+test('a gateway that was paused does not evict a replica whose status is still unread in its socket', () => {
   for (const first of ['a timer', 'a status'] as const) {
     const { clock, standStill, fireDue } = createHandClock()
     const { head, say, givenUp } = rig(clock)
@@ -75,7 +75,7 @@ test('a gateway that stood still gives up no replica whose status waits in its s
   }
 })
 
-test('a waiting request is asked again when the served head or its holders change, and not at each status', async () => {
+test('a waiting request is re-evaluated when the served head or its holders change, not on every status', async () => {
   const clock = createVirtualClock()
   const { head, say } = rig(clock)
   for (const replica of ['r1', 'r2']) say(replica, 5)
@@ -97,7 +97,7 @@ test('a waiting request is asked again when the served head or its holders chang
   assert.equal(await waits, 'served')
 })
 
-test('replicas that differ hold the head, which an operator is told once', async () => {
+test('replicas that disagree stall the head, which is logged once', async () => {
   const clock = createVirtualClock()
   const errors: string[] = []
   const { head, say } = rig(clock, { ...silent, error: (message) => errors.push(message) })
@@ -112,7 +112,7 @@ test('replicas that differ hold the head, which an operator is told once', async
   assert.deepEqual(errors, ['the served head stands still though a later one is there'])
 })
 
-test('a replica with many answer threads counts once among those that can be asked', () => {
+test('a replica with several RPC threads counts once among the routable replicas', () => {
   const { head, say, meter } = rig(createVirtualClock())
   for (const thread of ['r1/1', 'r1/2', 'r1/3']) say(thread, 5, 0, 'r1')
   say('r2/1', 5, 0, 'r2')
@@ -122,7 +122,7 @@ test('a replica with many answer threads counts once among those that can be ask
   assert.match(meter.render(), /^drover_gateway_routable_replicas 1$/m)
 })
 
-test('the head waits a second for the only replica with the index', async () => {
+test('the head waits a second for the only replica that has the index', async () => {
   const clock = createVirtualClock()
   const { head } = rig(clock)
   const run = async (ms: number, position: number): Promise<number | undefined> => {

@@ -1,6 +1,6 @@
 /**
- * The served head, and how a request is bound to it. A gateway alone serves what its view of the feed proposes. Gateways that share a head
- * serve what their coordinator grants (`front/`).
+ * The served head, and the binding of requests to it. A standalone gateway serves the head that its view of
+ * the feed proposes. The gateways of a group serve the head that their coordinator leases to them (`group/`).
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Burst } from '#chain/block/head-context.ts'
@@ -15,30 +15,41 @@ import { createWaits, type Waits } from './waits.ts'
 
 export interface Head {
   /**
-   * The head at which a request may be answered. Undefined means "not now": `wait` for it.
-   * @param arrivedMs a reading of the clock that was made after the request came
+   * Returns the head at which a request may be served, or undefined if the request must `wait`.
+   *
+   * @param arrivedMs a clock reading taken after the request arrived
    */
   bind(arrivedMs: number, minBlock: number, burst?: Burst): DecidedHead | undefined
-  /** The newest head that this gateway has served. Other gateways may have left it, so it is not for answers. */
+  /**
+   * Returns the newest head that this gateway has served. Other gateways may have moved past it, so do not
+   * bind requests to it.
+   */
   served(): DecidedHead | undefined
-  /** Addresses of the streams that may be asked at the served head. */
+  /** Returns the addresses of the streams that can serve requests at the served head. */
   holders(): readonly string[]
   isReady(): boolean
-  /** @param feed of the member that the input is about */
+  /**
+   * Handles a status or another input.
+   *
+   * @param feed the feed of the member that the input concerns
+   */
   take(input: FeedInput, feed?: string): void
   takeMove(move: HeadMove, feed: string): void
-  /** `ready` is called again when a grant comes, and when the served head or its holders change. */
+  /**
+   * Waits until `ready` returns a value. It is called again when a lease arrives, and when the served head or
+   * its holders change.
+   */
   readonly wait: Waits['wait']
   close(): void
 }
 
 export interface HeadParts extends FeedViewParts {
   readonly moved: (head: DecidedHead) => void
-  /** Hears the moves of the served feed. */
+  /** Called with each head move of the served feed. */
   readonly learn?: (move: HeadMove) => void
 }
 
-/** The head of a gateway that is alone. */
+/** Creates the `Head` of a standalone gateway. */
 export function createHead(nonce: number, parts: HeadParts): Head {
   const waits = createWaits(parts.clock)
   const shown = new Shown(parts)
@@ -59,7 +70,9 @@ export function createHead(nonce: number, parts: HeadParts): Head {
   }
 }
 
-/** The head of the request's burst, or else the one that is allowed now. */
+/**
+ * Returns the head of the request's burst if that is recent enough, and otherwise the currently allowed head.
+ */
 export function bindTo(
   allowed: DecidedHead | undefined,
   minBlock: number,
@@ -71,7 +84,7 @@ export function bindTo(
   return allowed
 }
 
-/** The served head and its holders. The rest of the gateway hears of each change. */
+/** Holds the served head and its holders, and notifies the rest of the gateway when the head changes. */
 export class Shown<H extends DecidedHead = DecidedHead> {
   head: H | undefined
   holders: readonly string[] = []
@@ -81,7 +94,10 @@ export class Shown<H extends DecidedHead = DecidedHead> {
     this.#parts = parts
   }
 
-  /** Whether anything has changed. Statuses come ten times a second from each stream, and most change nothing. */
+  /**
+   * Updates the head and its holders, and returns whether either changed. Each stream sends ten statuses per
+   * second, and most change nothing.
+   */
   set(head: H, streams: readonly Entry[]): boolean {
     const { metrics, log, moved } = this.#parts
     const before = this.head
@@ -106,7 +122,7 @@ function countMove(metrics: GatewayMetrics, log: Logger, from: BlockRef | undefi
   metrics.head.set(to.number)
   if (from === undefined || to.number >= from.number) return
   metrics.headRollbacks.add(1)
-  log.warn('the served head stepped down: the new branch is shorter and was held back long enough', {
+  log.warn('served head moved to a lower block: reorg to a shorter branch after the hold-back period', {
     from: from.number,
     to: to.number,
   })

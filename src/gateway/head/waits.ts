@@ -1,13 +1,20 @@
-/** Requests that wait for a head or a holder. */
+/** Wait queue for requests that need a served head, or a replica that has it. */
 import type { Clock } from '#io/clock.ts'
 
 export interface Waits {
-  /** The first value that `ready` gives, at once or at a `wake`. Undefined after `untilMs`, or when the signal is aborted. */
+  /**
+   * Resolves to the first value that `ready` returns, immediately or on a `wake`. Resolves to undefined after
+   * `untilMs`, or when the signal is aborted.
+   */
   wait<T>(ready: () => T | undefined, untilMs: number, signal: AbortSignal): Promise<T | undefined>
   wake(): void
 }
 
-/** @param graceMs the extra time for a wait that has expired; it is called again after that time */
+/**
+ * Creates a wait queue.
+ *
+ * @param graceMs returns the extra time for a wait that has expired, and is called again after that time
+ */
 export function createWaits(clock: Clock, graceMs: (untilMs: number) => number = () => 0): Waits {
   const waiting = new Set<() => void>()
   return {
@@ -23,7 +30,7 @@ export function createWaits(clock: Clock, graceMs: (untilMs: number) => number =
       const look = (): void => {
         const value = ready()
         if (value === undefined) return
-        waiting.delete(look) // `ready` may have effects
+        waiting.delete(look) // `ready` may have side effects
         found.resolve(value)
       }
       const stop = (): void => found.resolve(undefined)

@@ -1,23 +1,27 @@
 /**
- * Deduplicates the announcements of several execution clients. Each client announces a transaction once, and
- * again when a reorganisation takes it out of the chain. So the n-th announcement of one client is news
- * unless another client has made its n-th before.
+ * Deduplicates the pending-transaction announcements of several execution clients. Each client announces a
+ * transaction once, and again whenever a reorg removes it from the chain. So a client's n-th announcement is
+ * new unless another client has already made its n-th.
  */
 import { LRUCache } from 'lru-cache'
 import type { Hex } from '#lib/bytes.ts'
 
 export interface Announcements<Client> {
-  /** Whether users should hear of the transaction now. */
+  /** Records an announcement, and returns whether subscribers should be notified of it. */
   isNews(client: Client, hash: Hex, when: { readonly nowMs: number; readonly ageMs: number }): boolean
   /**
-   * Forgets a client. It may come back and announce all its transactions again, which does not count as news.
+   * Forgets a client. If it reconnects and announces all its transactions again, they do not count as new.
    */
   lost(client: Client): void
 }
 
-/** @param keptMax newest transactions that are remembered, for each client */
+/**
+ * Creates the deduplicator.
+ *
+ * @param keptMax number of recent transactions to remember for each client
+ */
 export function createAnnouncements<Client>(keptMax: number): Announcements<Client> {
-  /** When the newest of the forgotten transactions was announced. */
+  /** When the newest evicted transaction was announced. */
   let forgottenMs = Number.NEGATIVE_INFINITY
   // A size of 1 for each entry bounds the count, without the memory that `max` would preallocate.
   const bound = { maxSize: keptMax, sizeCalculation: () => 1 }
@@ -35,8 +39,9 @@ export function createAnnouncements<Client>(keptMax: number): Announcements<Clie
       const times = (own.peek(hash) ?? 0) + 1
       own.set(hash, times)
       if (times <= (heard.peek(hash)?.times ?? 0)) return false
-      // A client that is back may repeat more than is remembered. As news, each of those would push out the next.
-      // Clients hear of a transaction at different times, so the older half of the remembered time counts too.
+      // A reconnected client may replay more than is remembered. If those counted as new, each would evict
+      // the next. Clients receive a transaction at different times, so the older half of the remembered
+      // period is ignored too.
       if (ageMs > (nowMs - forgottenMs) / 2) return false
       heard.set(hash, { times, atMs: nowMs - ageMs })
       return true

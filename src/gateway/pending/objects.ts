@@ -1,4 +1,7 @@
-/** Looks up pending transactions for users who want objects: at the client that announced a transaction, then at the others. */
+/**
+ * Fetches full pending transactions for callers that want more than hashes: first from the execution client
+ * that announced each one, then from the others.
+ */
 import type { Link } from '#link/client.ts'
 import type { Asker } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
@@ -9,9 +12,10 @@ import { FORWARD_CONCURRENCY } from '#gateway/limits.ts'
 import type { Announced } from './pending.ts'
 
 /**
- * The JSON text of each transaction as it was before a block had it; undefined if no client has it any more,
- * because another one took its nonce. It is null if no master has answered.
- * @param charactersMax the list ends soon after this length, and after a null
+ * Returns the JSON of each transaction in its pending form. An entry is undefined if no execution client has
+ * the transaction any more, because it was replaced, and null if no master responded.
+ *
+ * @param charactersMax if set, the list ends soon after this total length, or after a null
  */
 export type PendingObjects = (
   announced: readonly Announced[],

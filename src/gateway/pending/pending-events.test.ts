@@ -11,7 +11,7 @@ import { createPendingEvents } from './pending-events.ts'
 
 const by = {} as Link
 
-/** Subscriptions over news that the test announces. Transaction 9 is found at no client. */
+/** Sets up subscriptions to transactions that the test announces. No execution client has transaction 9. */
 async function rig() {
   const clock = createVirtualClock()
   await clock.advance(100)
@@ -43,7 +43,7 @@ async function rig() {
   return { open, announce, wishes, meter }
 }
 
-test('subscriptions hear hashes or whole transactions, in order, from their opening to their end', async () => {
+test('subscriptions receive hashes or full transactions in order, from subscribe to unsubscribe', async () => {
   const { open, announce, wishes } = await rig()
   const [hashes, whole] = [open('hash'), open('whole')]
   await announce(['0x1'], 50)
@@ -56,7 +56,7 @@ test('subscriptions hear hashes or whole transactions, in order, from their open
   assert.deepEqual([hashes.told.length, whole.told.length, wishes.size], [3, 3, 0])
 })
 
-test('a flood of whole transactions is cut and counted', async () => {
+test('a flood of full transactions is dropped over the limit and counted', async () => {
   const { open, announce, meter } = await rig()
   const { told } = open('whole')
   const most = gatewayLimits.pendingLookupsMax.value
@@ -65,7 +65,7 @@ test('a flood of whole transactions is cut and counted', async () => {
   assert.match(meter.render(), /^drover_gateway_pending_transactions_dropped_total 7$/m)
 })
 
-test('thousands of subscriptions to pending transactions hear of them in several turns', async () => {
+test('thousands of pending-transaction subscriptions are notified over several event loop turns', async () => {
   const { open, announce } = await rig()
   const owner = {}
   const many = Array.from({ length: 4_000 }, () => open('hash', owner))

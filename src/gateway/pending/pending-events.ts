@@ -1,6 +1,6 @@
 /**
- * Pending transactions for subscriptions. Hashes are sent as they come. Whole transactions are looked up
- * first, some at a time and in their order; a flood of them is cut and counted.
+ * `newPendingTransactions` subscriptions. Hashes are sent as they arrive. Full transactions are fetched
+ * first, in order and with bounded concurrency; in a flood, the excess is dropped and counted.
  */
 import { createBroadcast, type Line } from '#rpc/subscriptions/broadcast.ts'
 import type { PendingEvents, PendingReader } from '#rpc/subscriptions/pending-events.ts'
@@ -37,7 +37,10 @@ export function createPendingEvents(parts: {
     tell: ({ tell }, result) => tell(result),
     behind: ({ lost }) => lost('behind'),
   })
-  /** A master starts by sending older transactions, which new readers must not get. */
+  /**
+   * Notifies the readers of one transaction. A master first replays older transactions, which new readers
+   * must not receive.
+   */
   const tellAll = (form: keyof typeof readers, { atMs }: Announced, json: string): void => {
     const due = [...readers[form]].filter(({ sinceMs }) => atMs >= sinceMs)
     broadcast.tell(due, utf8(json), undefined)

@@ -21,7 +21,10 @@ import { createPending } from './pending.ts'
 
 const hashOf = (n: number): Hex => `0x${n.toString(16).padStart(64, '0')}`
 
-/** Production links between gateways and two masters, whose clients announce what the test says. */
+/**
+ * Connects gateways over production links to two masters, whose execution clients announce what the test
+ * specifies.
+ */
 async function rig() {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
@@ -95,7 +98,7 @@ async function rig() {
   }
 }
 
-test('users hear once of a transaction that two clients announce, and again after a reorganisation, while they want it', async () => {
+test('subscribers get a transaction once from two execution clients, again after a reorg, and only while subscribed', async () => {
   const { clock, scope, masters, startGateway } = await rig()
   const [one, other] = masters as [(typeof masters)[0], (typeof masters)[0]]
   const { want, news } = await startGateway()
@@ -107,7 +110,7 @@ test('users hear once of a transaction that two clients announce, and again afte
   other.announce(2, 3, 1)
   await clock.advance(20)
   assert.deepEqual(news, [1, 2, 3])
-  // A reorganisation took 2 out of the chain.
+  // A reorg removed transaction 2 from the chain.
   other.announce(2)
   one.announce(2)
   await clock.advance(20)
@@ -120,7 +123,7 @@ test('users hear once of a transaction that two clients announce, and again afte
   await scope.close()
 })
 
-test('a gateway that was started anew hears of the transactions in between, with their age', async () => {
+test('a restarted gateway receives the transactions that it missed, with their age', async () => {
   const { clock, scope, masters, startGateway } = await rig()
   const killed = await startGateway()
   killed.want()
@@ -137,7 +140,7 @@ test('a gateway that was started anew hears of the transactions in between, with
   await scope.close()
 })
 
-test('a flood is cut and counted, never queued', async () => {
+test('a flood of announcements is dropped and counted, never queued', async () => {
   const { clock, scope, masters, startGateway } = await rig()
   const { want, news } = await startGateway()
   want()

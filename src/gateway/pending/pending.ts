@@ -1,7 +1,7 @@
 /**
- * The pending transactions of the cluster: what the clients of all masters announce, each transaction once.
- * Masters are asked for them while a subscription or a filter wants them. Only hashes travel on the links.
- * `objects.ts` looks up the rest if a user wants it.
+ * The cluster's stream of pending transactions: the announcements of all masters' execution clients,
+ * deduplicated. The gateway subscribes at the masters only while a subscription or a filter needs them. Links
+ * carry only hashes; `full-transactions.ts` fetches the rest on demand.
  */
 import type { Hex } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
@@ -13,30 +13,33 @@ import { createAnnouncements } from './announcements.ts'
 
 const KEPT_MAX = gatewayLimits.pendingTransactionsMax.value
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
-/** Pause between two checks for the masters that are not heard yet. */
+/** Polling interval while waiting for the first message from each master. */
 const LOOK_MS = 5
 
 export interface Announced {
   readonly hash: Hex
-  /** When the first client announced it, by this gateway's clock. */
+  /** When the first execution client announced it, by this gateway's clock. */
   readonly atMs: number
-  /** The master whose client did. */
+  /** The master of that execution client. */
   readonly by: Link
 }
 
 export interface Pending {
-  /** Masters report pending transactions from now on, until the returned function is called. */
+  /** Subscribes to pending transactions until the returned function is called. */
   want(onNews?: (news: readonly Announced[]) => void): () => void
   /**
-   * Resolves when every master's client is heard, or after half a second. Undefined if all are heard already,
-   * or no user wants pending transactions.
+   * Resolves when every master has started reporting, or after half a second. Returns undefined if all have
+   * started already, or if there are no subscribers.
    */
   begun(): Promise<void> | undefined
-  /** The count of transactions announced since the first `want`, which is the place after the newest one. */
+  /**
+   * Returns the number of transactions announced since the first subscription, which is the cursor after the
+   * newest one.
+   */
   end(): number
-  /** The newest ones from this place on. */
+  /** Returns the buffered transactions from this cursor on. */
   from(place: number): readonly Announced[]
-  /** A master is there; called at least once for each link. */
+  /** Registers a connected master. Called at least once for each link. */
   linked(link: Link): void
   heard(link: Link, transactions: readonly PendingTransaction[]): void
   lost(link: Link): void
@@ -44,7 +47,7 @@ export interface Pending {
 
 export function createPending(parts: { readonly clock: Clock; readonly metrics: GatewayMetrics }): Pending {
   const { clock, metrics } = parts
-  /** Whether the client of each is heard. */
+  /** For each master, whether it has started reporting. */
   const masters = new Map<Link, boolean>()
   const wanting = new Set<(news: readonly Announced[]) => void>()
   let announcements = createAnnouncements<Link>(KEPT_MAX)
@@ -70,7 +73,7 @@ export function createPending(parts: { readonly clock: Clock; readonly metrics: 
       return () => {
         if (!wanting.delete(one) || wanting.size > 0) return
         tellMasters(false)
-        // Masters repeat the newest ones once they are asked again.
+        // Masters replay the newest transactions on the next subscription.
         announcements = createAnnouncements(KEPT_MAX)
         kept = []
       }
@@ -79,7 +82,7 @@ export function createPending(parts: { readonly clock: Clock; readonly metrics: 
     end: () => end,
     from: (place) => kept.slice(Math.max(0, kept.length - (end - place))),
     heard(by, transactions) {
-      if (wanting.size === 0) return // sent before the master heard that no user wants them
+      if (wanting.size === 0) return // sent before the master received the unsubscribe
       masters.set(by, true)
       const nowMs = clock.nowMs()
       const news = transactions
@@ -89,7 +92,7 @@ export function createPending(parts: { readonly clock: Clock; readonly metrics: 
       metrics.pendingTransactions.add(news.length)
       kept.push(...news)
       end += news.length
-      if (kept.length > 2 * KEPT_MAX) kept = kept.slice(-KEPT_MAX) // seldom, because it copies them all
+      if (kept.length > 2 * KEPT_MAX) kept = kept.slice(-KEPT_MAX) // trim rarely, because it copies the array
       for (const onNews of wanting) onNews(news)
     },
     linked(link) {

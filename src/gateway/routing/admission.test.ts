@@ -23,19 +23,19 @@ function rig(inFlightMax: number, queuedMax: number) {
   return { clock, admission, running, enter, flood }
 }
 
-test('large bodies that hold all bytes keep out no small one', () => {
+test('admission lets in a small body while large bodies use the whole byte budget', () => {
   const { enter } = rig(1_024, 0)
   for (let i = 0; i < 16; i++) assert.equal(enter(i % 4, 4 * 1024 * 1024), 'runs')
   assert.deepEqual([enter(9, 100_000), enter(9)], ['refused', 'runs'])
 })
 
-test('two clients that flood leave a place for a third', () => {
+test('admission keeps a slot for a third caller while two callers flood', () => {
   const { enter, flood } = rig(1_024, 4_096)
   for (const client of [1, 2]) flood(client, 512)
   assert.equal(enter(3), 'runs')
 })
 
-test('a client that floods leaves room in the queue, and its line does not delay the next client', async () => {
+test('a flooding caller neither fills the admission queue nor delays the next caller', async () => {
   const { admission, clock, running, enter, flood } = rig(1, 10)
   assert.equal(flood(1, 20).at(-1), 'refused')
   assert.equal(enter(2), 'waits')
@@ -49,7 +49,7 @@ test('a client that floods leaves room in the queue, and its line does not delay
   )
 })
 
-test('requests that have ended or given up leave all room behind', async () => {
+test('admission releases all capacity of finished and abandoned requests', async () => {
   const { admission, clock, running, flood } = rig(20, 20)
   const first = flood(1, 50)
   for (const request of running.splice(5)) admission.leave(request)
@@ -59,7 +59,7 @@ test('requests that have ended or given up leave all room behind', async () => {
   assert.deepEqual(flood(1, 50), first)
 })
 
-test('a large body that gives up in the queue gives its bytes back', async () => {
+test('admission releases the bytes of a large body that is abandoned in the queue', async () => {
   const { clock, enter } = rig(1, 10)
   const allBytes = BODY_BYTES_MAX
   assert.deepEqual([enter(1), enter(2, allBytes), enter(3, allBytes)], ['runs', 'waits', 'refused'])

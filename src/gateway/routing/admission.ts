@@ -1,7 +1,8 @@
 /**
- * Limits how many requests are answered at once, how many wait, and how many bytes their large bodies hold. A request over a
- * limit is refused. Half of the places are open to any request, so a gateway with room to spare looks up no client. In the
- * other half and in the queue each client has a share, and waiting clients take turns.
+ * Admission control: limits the number of requests in flight, the number of queued requests, and the bytes of
+ * their large bodies. A request over a limit is rejected. Half of the slots are open to any request, so a
+ * lightly loaded gateway does no per-caller accounting. The other half and the queue use a fair-share quota
+ * per caller, and queued callers are served round-robin.
  */
 import { ClientQueue } from '#lib/fairness/client-queue.ts'
 import { type ClientKey, Room } from '#lib/fairness/room.ts'
@@ -10,13 +11,19 @@ import type { Asker } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import { largeBytes } from '#rpc/gate.ts'
 
-/** Large bodies of all requests that were let in. The gate stops counting a body when its user leaves. */
+/**
+ * Byte budget for the large bodies of all admitted requests. It is needed here because the gate stops
+ * counting a body when its caller disconnects.
+ */
 export const BODY_BYTES_MAX = 64 * 1024 * 1024
 
 export interface Admission {
-  /** True when the request's turn has come. False if there is no room, or if its asker leaves or its time ends before. */
+  /**
+   * Acquires a slot, waiting in the queue if necessary. Returns false if there is no capacity, or if the
+   * caller disconnects or the request times out first.
+   */
   enter(request: Admitted): boolean | Promise<boolean>
-  /** Call it once for each request that has entered. */
+  /** Releases a slot. Call it once for each admitted request. */
   leave(request: Admitted): void
   inFlight(): number
   queued(): number
@@ -41,7 +48,7 @@ export function createAdmission(
   const shares = new Room(limits.inFlightMax - openMax)
   const queueShares = new Room(limits.queuedMax)
   const queue = new ClientQueue<Waiting>()
-  /** The requests that hold a place of `shares`. */
+  /** The requests that hold a slot of `shares`. */
   const sharing = new TransientMap<Admitted, true>()
   const hasShare = (client: ClientKey): boolean => shares.admits(client)
   let open = 0
@@ -72,7 +79,7 @@ export function createAdmission(
     endWait(next, true)
   }
 
-  /** True when the turn has come, and false when the request does not wait any more. */
+  /** Queues a request. Resolves to true when it is admitted, and to false if it is aborted or times out. */
   const turn = async (request: Admitted): Promise<boolean> => {
     const { signal, client } = request.asker
     const { promise, resolve } = Promise.withResolvers<boolean>()

@@ -1,7 +1,8 @@
 /**
- * Sends a body to a holder, and tracks loads and circuit breakers. A light read that takes too long goes to a
- * second replica at the same head, and the first answer counts (Dean and Barroso, "The Tail at Scale", 2013).
- * Such hedges have a budget, so that they do not double the load of a cluster that is slow everywhere.
+ * Request attempts with hedging: sends a body to a replica, and tracks its load and its circuit breaker. A
+ * light read that takes too long is also sent to a second replica at the same head, and the first response
+ * wins (Dean and Barroso, "The Tail at Scale", 2013). Hedges have a budget, so that they do not double the
+ * load of a cluster that is slow everywhere.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Asker, Outcome } from '#link/requests.ts'
@@ -31,13 +32,17 @@ export interface Attempt {
   /** The holder that `outcome` comes from. It changes when a hedge wins. */
   holder: Holder
   readonly outcome: Promise<Outcome>
-  /** A hedge that is under way. If this attempt fails, it is the next one. */
+  /** A hedged request in flight. If this attempt fails, the hedge becomes the next attempt. */
   hedge: Hedge | undefined
 }
 
 interface Hedge {
   readonly attempt: Attempt
-  /** @param taken the outcome that the user gets */
+  /**
+   * Cancels the hedge.
+   *
+   * @param taken the outcome that the caller receives
+   */
   readonly cancel: (taken: Outcome) => void
 }
 
@@ -57,7 +62,7 @@ export class Attempts {
     this.#parts = parts
   }
 
-  /** The caller must give the outcome to `end`. */
+  /** Starts an attempt. Its outcome must be passed to `end`. */
   begin(
     errand: Errand,
     { holder, head }: Pick<Attempt, 'holder' | 'head'>,
@@ -70,7 +75,7 @@ export class Attempts {
     if (isHedged && this.#credit < CREDIT_MAX) this.#credit += HEDGED_PERCENT_MAX
     if (needs.lane === 'heavy') holder.heavy++
     const onSlow = isHedged ? (end: (outcome: Outcome) => void) => this.#hedge(attempt, end) : undefined
-    // After a pause of the process, the time of a request may be long over.
+    // After a pause of the process, the request's deadline may have passed long ago.
     const outcome = deadlineMs > 0 ? holder.link.ask({ head, body, deadlineMs, onSlow }, asker) : LATE
     const attempt: Attempt = { head, errand, holder, outcome, hedge: undefined }
     return attempt
@@ -120,7 +125,9 @@ export class Attempts {
     const { clock, metrics, log } = this.#parts
     if (!breaker.failed(clock.nowMs())) return
     metrics.circuitBreakerTrips.add(1, { target: 'replica' })
-    log?.warn('a replica fails or is slow, and gets only probes', { address: link.address })
+    log?.warn('circuit breaker opened: replica is failing or slow and receives only probes', {
+      address: link.address,
+    })
   }
 
   #describe(holder: Holder, { part, lane }: Needs): string {
@@ -131,7 +138,7 @@ export class Attempts {
   }
 }
 
-/** An unread stream would keep its place on the link. */
+/** Cancels an unused streamed response, which would otherwise keep its slot on the link. */
 function discard(outcome: Outcome): void {
   const item = outcome.kind === 'answer' ? outcome.answer.items[0] : undefined
   if (item?.kind === 'streamed') item.stream.cancel()

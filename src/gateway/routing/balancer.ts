@@ -1,7 +1,8 @@
 /**
- * Chooses among the holders of the served head: the less loaded of two (Mitzenmacher, "The Power of Two Choices in
- * Randomized Load Balancing", 2001). The least loaded of all would get the requests of all gateways at once.
- * A holder with an open circuit breaker gets probes, and the requests that no other holder can take.
+ * Load balancer over the holders of the served head, the replica streams that can serve it. It picks the less
+ * loaded of two candidates (Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing", 2001),
+ * because the least loaded of all would get the requests of all gateways at once. A holder with an open
+ * circuit breaker receives only probes, and requests that no other holder can serve.
  */
 import { covers, type NeededPart } from '#chain/part.ts'
 import type { Link } from '#link/client.ts'
@@ -10,11 +11,11 @@ import { Breaker } from './breaker.ts'
 import type { Links } from './links.ts'
 import type { Needs } from './needs.ts'
 
-/** One stream to a replica, with what this gateway knows of it. */
+/** One stream to a replica, with this gateway's circuit breaker and load count for it. */
 export interface Holder {
   readonly link: Link
   readonly breaker: Breaker
-  /** Heavy bodies of this gateway that are under way. */
+  /** Number of heavy bodies that this gateway has in flight on the stream. */
   heavy: number
 }
 
@@ -27,7 +28,7 @@ export interface BalancerParts {
 export class Balancer {
   readonly #parts: BalancerParts
   readonly #known = new WeakMap<Link, Holder>()
-  /** Made from `#addresses`. */
+  /** Cache, derived from `#addresses`. */
   readonly #byPart = new Map<NeededPart, readonly Holder[]>()
   #addresses: readonly string[] = []
   #turn = 0
@@ -36,11 +37,16 @@ export class Balancer {
     this.#parts = parts
   }
 
-  /** @param fits leaves out further holders */
+  /**
+   * Picks a holder for a body, or returns undefined if none qualifies.
+   *
+   * @param fits an additional filter on the holders
+   */
   pick({ part, lane }: Needs, fits?: (link: Link) => boolean): Holder | undefined {
     const all = this.holding(part)
     const able = fits === undefined ? all : all.filter(({ link }) => fits(link))
-    // Replicas with one part each share such a body (referral.ts). The index is first: it can check the hash of a transaction.
+    // Replicas that each store one part share such a body (referral.ts). The index goes first, because it can
+    // check a transaction hash.
     if (able.length === 0 && part === 'all')
       return this.pick({ part: 'index', lane }, fits) ?? this.pick({ part: 'state', lane }, fits)
     if (able.length === 0) return undefined
@@ -69,7 +75,10 @@ export class Balancer {
     return holders
   }
 
-  /** The first candidate goes round, so that idle holders take turns. The second is scattered by Fibonacci hashing. */
+  /**
+   * Picks the less loaded of two holders. The first candidate is chosen round-robin, so that idle holders
+   * take turns, and the second by Fibonacci hashing.
+   */
   #ofTwo(holders: readonly Holder[], lane: Needs['lane']): Holder {
     const { length } = holders
     if (length === 1) return holders[0] as Holder
@@ -82,7 +91,8 @@ export class Balancer {
 }
 
 /**
- * Long work runs in compute threads and delays no light read. A replica reports its load from all gateways.
+ * Estimates a holder's load. Heavy calls run in compute threads, so they do not count for light reads. For
+ * heavy calls, the load that the replica reports from all gateways is added.
  */
 export function loadOf({ link, heavy }: Holder, lane: Needs['lane']): number {
   if (lane === 'light') return link.inFlight() - heavy

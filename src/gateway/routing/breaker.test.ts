@@ -3,7 +3,7 @@ import test from 'node:test'
 import { BACKOFF_MAX_MS, Breaker } from './breaker.ts'
 import { routingLimits } from './limits.ts'
 
-test('a server gets a probe after the longest pause, however long it has been down', () => {
+test('CircuitBreaker allows a probe after the maximum pause, however long the server has been down', () => {
   const breaker = new Breaker()
   for (let i = 0; i < routingLimits.breakerFailuresMax.value; i++) breaker.failed(0)
   assert.ok(breaker.isOpen)

@@ -1,6 +1,7 @@
 /**
- * A circuit breaker (Nygard, "Release It!", §5.2). Some failures in a row open it, and its server gets no requests.
- * After each pause one request passes as a probe. A success closes the breaker, and each probe doubles the pause.
+ * A circuit breaker (Nygard, "Release It!", §5.2). Several consecutive failures open it, and its server then
+ * receives no requests, except for one probe after each pause. A success closes the breaker, and each probe
+ * doubles the pause.
  */
 import { routingLimits } from './limits.ts'
 
@@ -18,7 +19,10 @@ export class Breaker {
     return this.#failures >= FAILURES_MAX
   }
 
-  /** True while the breaker is closed, and once after each pause. The caller must then send its request. */
+  /**
+   * Returns true while the breaker is closed, and once after each pause. The caller must then send its
+   * request.
+   */
   admits(nowMs: number): boolean {
     if (!this.isOpen) return true
     if (nowMs < this.#probeAtMs) return false
@@ -30,7 +34,7 @@ export class Breaker {
     this.#failures = 0
   }
 
-  /** @returns whether this failure has opened the breaker */
+  /** Records a failure, and returns whether it opened the breaker. */
   failed(nowMs: number): boolean {
     if (++this.#failures !== FAILURES_MAX) return false
     this.#pause(nowMs, PAUSE_MS_FIRST)

@@ -1,10 +1,11 @@
 /**
- * The route of one request, for the header `X-Drover-Explain`. Steps name members and never their addresses.
+ * Collects the routing steps of one request for the `X-Drover-Explain` response header. Steps identify
+ * members by name, never by address.
  */
 const CHARACTERS_MAX = 2_000
 
 export class Explanation {
-  /** The calls of a batch repeat their steps. */
+  /** A set, because the calls of a batch repeat the same steps. */
   readonly #steps = new Set<string>()
 
   readonly add = (step: string): void => void this.#steps.add(step)

@@ -34,7 +34,7 @@ function rig(replica: readonly string[]) {
   return { clock, transport, scope, open }
 }
 
-test('a link that connects while the gateway is told to stop is closed', async () => {
+test('openLinks closes a link that connects during shutdown', async () => {
   const { clock, transport, scope, open } = rig(['r:1'])
   let closed = false
   const connection: Connection = {
@@ -49,18 +49,18 @@ test('a link that connects while the gateway is told to stop is closed', async (
   await stopped
 })
 
-test('a master that is named as a replica is refused by name', async () => {
+test('openLinks rejects a master that is configured as a replica, and logs its name', async () => {
   const errors: unknown[] = []
   const { clock, transport, scope, open } = rig(['m:1'])
   await startStubMaster('m:1', { transport, clock })
   const links = open({ log: { ...silent, error: (_, facts) => errors.push(facts?.['error']) } })
   await clock.advance(50)
   assert.equal(links.get('m:1'), undefined)
-  assert.match(String(errors[0]), /m:1 is a master: name it among the masters/)
+  assert.match(String(errors[0]), /m:1 is a master: list it among the masters/)
   await scope.close()
 })
 
-test('a replica with another option that decides its head is refused by the name of the option, until the others have left', async () => {
+test('openLinks rejects a replica with a different head option and logs the option, until the other replicas have left', async () => {
   const errors: unknown[] = []
   const { clock, transport, scope, open } = rig(['r1:1', 'r2:1'])
   const at = { position: 1, head: block(1), safe: block(1), finalized: block(1) }
@@ -78,7 +78,7 @@ test('a replica with another option that decides its head is refused by the name
   await scope.close()
 })
 
-test('a replica that drains finishes a long answer', async () => {
+test('a draining replica finishes a large response', async () => {
   const { clock, transport, scope, open } = rig(['r:1'])
   const replica = await startStubReplica({ address: 'r:1', at: headAt(1) }, { transport, clock })
   let left = 50
@@ -98,13 +98,13 @@ test('a replica that drains finishes a long answer', async () => {
   replica.port.drain()
   await clock.advance(2_000)
   const body = collectBody({ body: item.stream })
-  body.catch(() => {}) // looked at below
+  body.catch(() => {}) // checked below
   await clock.advance(1_000)
   assert.equal((await body).length, 5_000_000)
   await scope.close()
 })
 
-test('a member that is refused does not decide the identity of the cluster', async () => {
+test('a rejected member does not determine the identity of the cluster', async () => {
   const { clock, transport, scope, open } = rig(['m:1'])
   await startStubMaster('m:1', { transport, clock })
   const links = open()
@@ -113,7 +113,7 @@ test('a member that is refused does not decide the identity of the cluster', asy
   await scope.close()
 })
 
-test('a replica that was named as a master is linked once it is named as a replica', async () => {
+test('a replica that was configured as a master is connected once it is configured as a replica', async () => {
   const { clock, transport, scope, open } = rig([])
   const directory = createDirectory({ replica: [], master: ['r:1'] })
   await startStubReplica({ address: 'r:1', at: headAt(1) }, { transport, clock })
@@ -125,7 +125,7 @@ test('a replica that was named as a master is linked once it is named as a repli
   await scope.close()
 })
 
-test('a member that is lost right after each handshake is tried again with growing pauses', async () => {
+test('openLinks reconnects with backoff to a member that disconnects right after each handshake', async () => {
   const { clock, transport, scope, open } = rig(['r:1'])
   await startStubReplica({ address: 'r:1', at: headAt(1) }, { transport, clock })
   let opened = 0

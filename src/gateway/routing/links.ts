@@ -1,9 +1,12 @@
 /**
- * Keeps a link to each member of the directory, replicas and masters alike: connects, checks the greeting, and connects again with growing
- * pauses. A member's first stream is at its address in the directory; its greeting says how many more there are. A draining stream is
- * given up at once, because its replacement listens at the same address; requests under way may still finish on it. The first member
- * decides cluster, chain, genesis and generation. Feed positions of another cluster mean nothing here, so its members are refused by name.
- * Only the gateways of a front take several feeds of one chain. A replica with another option that decides its head is refused, too.
+ * Connection manager for the links to all replicas and masters in the directory: it connects, validates the
+ * handshake, and reconnects with exponential backoff. A member's first stream is at its address in the
+ * directory, and its handshake reports how many more it has. A draining stream is retired at once, because
+ * its replacement listens at the same address; requests in flight may still finish on it.
+ *
+ * The first member determines the cluster, chain, genesis and generation. Members of another cluster are
+ * rejected, because their feed positions are meaningless here. Only the gateways of a group accept several
+ * feeds of one chain. A replica is also rejected if it differs in an option that affects its head.
  */
 import type { Chunks } from '#lib/chunks.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -25,25 +28,31 @@ const CONNECT_TIMEOUT_MS = 1_000
 const DRAIN_TIMEOUT_MS = 30_000
 const PAUSE_MS_FIRST = 25
 const PAUSE_MS_MAX = 1_000
-/** With doubling pauses: about ten seconds of failures. A member's first start on a busy machine takes up to eight. */
+/**
+ * About ten seconds of failures with exponential backoff. A member's first start on a busy machine takes up
+ * to eight.
+ */
 const TOLD_AFTER_FAILURES = 15
 
 export interface Links {
-  /** The stream to this address, while there is one. */
+  /** Returns the link to this address, if it is connected. */
   get(address: string): Link | undefined
-  /** In the order of the directory. */
+  /** Returns all connected streams of a role, in directory order. */
   all(role: MemberRole): Link[]
-  /** Addresses that the directory holds now. */
+  /** Returns the addresses that are currently in the directory. */
   members(role: MemberRole): readonly string[]
-  /** The name that the member at this address had when it was linked last; its address before that. */
+  /**
+   * Returns the name that the member at this address had when it last connected, or the address if it never
+   * has.
+   */
   nameOf(address: string): string
-  /** Cluster, chain, genesis and generation of the first member that was linked. */
+  /** Returns the cluster, chain, genesis and generation of the first member that connected. */
   identity(): Identity | undefined
-  /** Without the members that belonged to another feed when they were linked last. */
+  /** Returns a view without the members that belonged to another feed when they last connected. */
   within(feed: string): Omit<Links, 'within'>
 }
 
-/** The name of a member's feed. */
+/** Returns the name of a member's feed: `CLUSTER/GENERATION`. */
 export function feedOf({ cluster, generation }: Identity): string {
   return `${cluster}/${generation}`
 }
@@ -56,13 +65,13 @@ export interface LinksParts extends Omit<LinkEvents, 'onOpen'> {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** For the answers that are collected. */
+  /** Buffer pool for collecting responses. */
   readonly chunks: Chunks
   readonly memory?: MemoryGuard
   readonly onLost: (link: Link) => void
 }
 
-/** One stream that is kept. */
+/** One stream that the gateway keeps connected. */
 interface Stream {
   readonly role: MemberRole
   readonly address: string
@@ -90,12 +99,12 @@ export function openLinks(
     master: new Map(),
   }
   const members: Record<MemberRole, readonly string[]> = { replica: [], master: [] }
-  /** By the address of the member. */
+  /** The identity from each member's last handshake, by address. */
   const greeted = new Map<string, Member>()
   const isOneFeed = options.feeds !== 'several'
   let identity: Identity | undefined
 
-  /** A restarted member may have more streams than before, or fewer. */
+  /** Adjusts the number of streams to a member, which may have more or fewer after a restart. */
   const keepStreams = (role: MemberRole, group: string, count: number): void => {
     const kept = streams[role].get(group) ?? []
     streams[role].set(group, kept)
@@ -132,15 +141,19 @@ export function openLinks(
     identity = ours
     links.set(link.address, link)
     greeted.set(link.group, link.member)
-    parts.log.info(`a ${role} is linked`, { address: link.address, name: link.member.name })
+    parts.log.info(`connected to ${role}`, { address: link.address, name: link.member.name })
     if (link.address === link.group) keepStreams(role, link.group, link.member.streams)
   }
 
-  /** From connecting to the loss of the stream. @throws Fault if it was never opened */
+  /**
+   * Connects a stream, and resolves when it is lost or retired.
+   *
+   * @throws Fault if it could not be opened
+   */
   const live = async (stream: Stream, signal: AbortSignal): Promise<void> => {
     const { role, address, group, left } = stream
     const connection = await parts.transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })
-    // An abort during connecting had no listener.
+    // No listener was attached if the abort happened while connecting.
     if (signal.aborted || left.aborted) return connection.close()
     const close = (): void => connection.close()
     const over = Promise.withResolvers<'over'>()
@@ -173,10 +186,10 @@ export function openLinks(
       retired = cause === 'over'
       if (retired) void retire(link, close, signal)
       else if (!signal.aborted)
-        parts.log.warn(`the link to a ${role} is lost`, {
+        parts.log.warn(`lost connection to ${role}`, {
           address,
           name: link.member.name,
-          cause: cause === undefined ? 'it was closed' : messageOf(cause),
+          cause: cause === undefined ? 'connection closed' : messageOf(cause),
         })
     } finally {
       left.removeEventListener('abort', leave)
@@ -191,9 +204,12 @@ export function openLinks(
     }
   }
 
-  /** Requests under way may end within a limit; then they are asked elsewhere. */
+  /**
+   * Closes a link once its requests in flight have finished. After the drain timeout, they are retried
+   * elsewhere.
+   */
   const retire = async (link: Link, close: () => void, signal: AbortSignal): Promise<void> => {
-    parts.log.info('a member drains or has left, and is not asked any more', { address: link.address })
+    parts.log.info('member is draining or has left, removed from routing', { address: link.address })
     const untilMs = parts.clock.nowMs() + DRAIN_TIMEOUT_MS
     while (link.inFlight() > 0 && parts.clock.nowMs() < untilMs && !signal.aborted)
       await Promise.race([link.ended, parts.clock.sleep(PAUSE_MS_MAX, signal).catch(() => {})])
@@ -220,14 +236,14 @@ export function openLinks(
         failures++
         const isWrong = /^(gateway|door)\//.test(thrown.code)
         if (isWrong && thrown.message !== told)
-          parts.log.error(`a ${role} is refused`, { address, error: thrown.message })
-        // The processes of a cluster start in some order: only a lasting failure is worth a line, and one line is enough.
+          parts.log.error(`${role} rejected`, { address, error: thrown.message })
+        // The processes of a cluster start in any order, so log only a persistent failure, and only once.
         if (!isWrong && failures === TOLD_AFTER_FAILURES)
-          parts.log.warn(`a ${role} cannot be linked`, { address, error: thrown.message })
+          parts.log.warn(`cannot connect to ${role}`, { address, error: thrown.message })
         told = thrown.message
         pauseMs = Math.min(PAUSE_MS_MAX, 2 * pauseMs)
       }
-      // Jitter, so that gateways do not come back to a restarted member all at once.
+      // Jitter keeps the gateways from all reconnecting to a restarted member at once.
       await parts.clock.sleep(pauseMs * (0.5 + parts.random.unit()), over).catch(() => {}) // aborted: the loop ends
     }
   }
@@ -264,25 +280,26 @@ function within(
 }
 
 function foreign(member: Member, ours: Identity, role: MemberRole): string | undefined {
-  if (member.role !== role) return `is a ${member.role}: name it among the ${member.role}s`
+  if (member.role !== role) return `is a ${member.role}: list it among the ${member.role}s`
   if (member.chainId !== ours.chainId)
-    return `is of chain ${member.chainId}, the others of chain ${ours.chainId}`
-  if (member.genesisHash !== ours.genesisHash) return 'stands on another genesis than the others'
+    return `is on chain ${member.chainId}, but the other members are on chain ${ours.chainId}`
+  if (member.genesisHash !== ours.genesisHash) return 'has a different genesis block than the other members'
   return undefined
 }
 
 function otherFeed(member: Member, ours: Identity): string | undefined {
-  if (member.cluster !== ours.cluster) return `is of cluster ${member.cluster}, the others of ${ours.cluster}`
+  if (member.cluster !== ours.cluster)
+    return `belongs to cluster ${member.cluster}, but the other members belong to ${ours.cluster}`
   if (member.generation !== ours.generation)
-    return `is of generation ${member.generation}, the others of ${ours.generation}: a gateway needs --control for two`
+    return `belongs to generation ${member.generation}, but the other members belong to ${ours.generation}: a gateway needs --control to use both`
   return undefined
 }
 
 /**
- * Replicas with different options name different heads for one feed position. A new one is compared with
- * those that are linked now, so an operator can change the option of one replica after the other. The changed
- * ones are accepted when the last unchanged one has left. An option that one of two releases does not know is
- * not compared.
+ * Describes an option in which a new replica differs from the connected ones. Replicas with different options
+ * report different heads for the same feed position. Only currently connected replicas are compared, so an
+ * operator can change an option one replica at a time: the changed ones are accepted once the last unchanged
+ * one has left. An option that one of the two releases lacks is not compared.
  */
 function otherOption({ group, member }: Link, linked: Iterable<Link>): string | undefined {
   for (const other of linked) {
@@ -291,7 +308,7 @@ function otherOption({ group, member }: Link, linked: Iterable<Link>): string | 
     const theirs = other.member.headOptions
     for (const [flag, value] of Object.entries(member.headOptions))
       if (theirs[flag] !== undefined && theirs[flag] !== value)
-        return `runs with --${flag} ${value}, ${other.member.name} with --${flag} ${theirs[flag]}: give all replicas the same`
+        return `runs with --${flag} ${value}, ${other.member.name} with --${flag} ${theirs[flag]}: use the same value on all replicas`
   }
   return undefined
 }

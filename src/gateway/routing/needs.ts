@@ -1,15 +1,18 @@
-/** What a body needs of a replica, judged by the names of its methods. */
+/**
+ * The routing requirements of a body, derived from its method names: which part of the chain a replica must
+ * store, and whether the work is light or heavy.
+ */
 import { type NeededPart, unionOf } from '#chain/part.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { methodOf } from '#rpc/method-table.ts'
 
 export interface Needs {
   readonly part: NeededPart
-  /** The work of a `light` body is bounded by one block or account for each call. */
+  /** In a `light` body, each call touches at most one block or account. */
   readonly lane: 'light' | 'heavy'
 }
 
-/** The needs of the gateway's own reads of blocks, receipts and logs. */
+/** The requirements of the gateway's internal reads of blocks, receipts and logs. */
 export const BLOCK_READS: Needs = { part: 'index', lane: 'heavy' }
 
 export function needsOf(method: string): Needs {

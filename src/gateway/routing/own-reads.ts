@@ -1,4 +1,7 @@
-/** The gateway's own reads of blocks: for subscriptions, filters and sessions. */
+/**
+ * Internal reads: the block queries that the gateway itself sends to replicas for subscriptions, filters and
+ * sessions.
+ */
 import type { AskBody } from '#rpc/subscriptions/read-block.ts'
 import type { Link } from '#link/client.ts'
 import type { Clock } from '#io/clock.ts'
@@ -7,12 +10,15 @@ import type { Router } from './router.ts'
 interface Terms {
   readonly clock: Clock
   readonly timeMaxMs: number
-  /** See Asker. */
+  /** See `Caller.isShared`. */
   readonly isShared: boolean
 }
 
 export function ownReads(router: Router, { clock, timeMaxMs, isShared }: Terms): AskBody {
-  /** A removed block may be on the busiest replica alone, which the balancer would never choose. */
+  /**
+   * The replicas that have responded to each body, which a retry avoids. A removed block may exist only on
+   * the busiest replica, which the balancer would never pick.
+   */
   const answeredBy = new WeakMap<Uint8Array, readonly Link[]>()
   return async (body, signal, client) => {
     const avoided = answeredBy.get(body)
@@ -24,7 +30,7 @@ export function ownReads(router: Router, { clock, timeMaxMs, isShared }: Terms):
       avoided,
     })
     if (routed.kind !== 'answer') return undefined
-    // After all holders have answered, the round begins again.
+    // Once all holders have responded, start over.
     answeredBy.set(body, avoided?.includes(routed.from) === false ? [...avoided, routed.from] : [routed.from])
     return routed.answer
   }

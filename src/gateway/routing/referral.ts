@@ -1,7 +1,9 @@
 /**
- * Replicas differ in their parts, horizons and tries. A replica marks each call that it cannot answer. These calls go
- * to a holder that has more, at the same head, and the answers are put in their places. So the gateway reads no
- * parameters of the many calls that any replica can answer.
+ * Referrals: retries the calls that one replica cannot serve on a replica that stores more. Replicas differ
+ * in the parts of the chain that they store, in their history window, and in whether they keep a trie. A
+ * replica marks each call that it cannot serve; those calls go to another holder of the same head, and the
+ * responses are merged back in order. So the gateway never parses the parameters of the many calls that any
+ * replica can serve.
  */
 import { covers, type NeededPart } from '#chain/part.ts'
 import { utf8 } from '#lib/bytes.ts'
@@ -14,28 +16,31 @@ import { methodOf } from '#rpc/method-table.ts'
 
 /** Further replicas tried for calls that the first cannot serve, before a master or upstream is used. */
 const REFERRALS_MAX = 3
-/** Replicas with one horizon prune at slightly different times. */
+/** Replicas with the same history window prune at slightly different times. */
 const PRUNING_SKEW_BLOCKS = 8
 const WITH_TRIE: ReadonlySet<string> = new Set(['eth_getProof', 'eth_simulateV1'])
 
 export interface Answered {
   readonly answer: Answer
-  /** The replica that answered. Of several, the one that has searched the most blocks. */
+  /** The replica that responded. If several did, the one that searched the most blocks. */
   readonly from: Link
 }
 
-/** Asks a holder that fits. `none`: there is no such replica. `away`: there is one, and it has not answered. */
+/**
+ * Sends a body to a holder that satisfies `fits`. Resolves to `none` if there is no such replica, and to
+ * `unreachable` if there is one but it did not respond.
+ */
 export type AskFitting = (
   body: Uint8Array,
   fits: (link: Link) => boolean,
-) => Promise<Answered | 'none' | 'away'>
+) => Promise<Answered | 'none' | 'unreachable'>
 
-/** A call without an answer. */
+/** A call that has no response yet. */
 interface Open {
   readonly index: number
   readonly call: Call
   readonly part: NeededPart
-  /** The last replica that could not answer it. */
+  /** The last replica that could not serve it. */
   by: Link
 }
 
@@ -49,7 +54,7 @@ export async function refer(body: Uint8Array, first: Answered, ask: AskFitting):
     const next = await ask(utf8(batch ? `[${texts}]` : texts), (link) =>
       open.some((one) => mayKnowMore(link, one)),
     )
-    if (next === 'away')
+    if (next === 'unreachable')
       for (const { index, call } of open) items[index] = toRetry(items[index] as Referred, call)
     if (typeof next === 'string' || next.answer.items.length !== open.length) break
     for (const [i, one] of open.entries()) {
@@ -60,8 +65,8 @@ export async function refer(body: Uint8Array, first: Answered, ask: AskFitting):
     if (reachOf(next.from).chainFrom < reachOf(from).chainFrom) from = next.from
     open = open.filter(({ index }) => items[index]?.kind === 'forward')
   }
-  // Do not forward these calls to a master. No replica has checked them against the served chain, and the
-  // client would get all reads.
+  // Do not forward these calls to a master: no replica has checked them against the served chain, and the
+  // execution client would receive all reads.
   for (const { index } of open.filter(lacksItsPart))
     items[index] = { kind: 'retry', json: (items[index] as Referred).otherwise }
   return { answer: { ...first.answer, items }, from }
@@ -69,9 +74,12 @@ export async function refer(body: Uint8Array, first: Answered, ask: AskFitting):
 
 type Referred = AnswerItem & { kind: 'forward' }
 
-/** A client may still answer. If it lacks the block, the user must retry, and must not hear that the block is gone. */
+/**
+ * Makes the fallback error of a call retryable. An execution client may still serve it, but if that lacks the
+ * block, the caller must retry instead of concluding that the block was pruned.
+ */
 function toRetry({ request }: Referred, { idText }: Call): Referred {
-  const error = { code: CODE.limit, message: 'the replica that holds this cannot be asked now, try again' }
+  const error = { code: CODE.limit, message: 'the replica that has this data is unavailable, try again' }
   return {
     kind: 'forward',
     request: JSON.stringify({ ...JSON.parse(request), isAtReplica: true }),
@@ -122,7 +130,10 @@ function reachOf({ member: { holds = 'all', keepsTrie = false }, heard }: Link) 
   }
 }
 
-/** Undefined if the call names no number: it has a hash of a block or of a transaction. */
+/**
+ * Returns the oldest block that a call reads, or undefined if it specifies a block hash or a transaction hash
+ * instead of a number.
+ */
 function oldestBlockOf({ method, params }: Call): number | 'pending' | undefined {
   const place = methodOf(method)?.block
   if (place === undefined || !Array.isArray(params) || method === 'eth_feeHistory') return undefined

@@ -22,7 +22,7 @@ import { SECRET, block, echoHead, headAt, startStubReplica } from '#gateway/test
 const CALL = utf8('{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":[]}')
 const forEver = new AbortController().signal
 
-/** Replicas at the given positions and a router over them, on virtual time. */
+/** Starts replicas at the given positions and a router over them, on virtual time. */
 async function rig(
   positions: readonly number[],
   options: { feedEnd?: number; chainIds?: readonly number[]; streams?: number; hasTwoFeeds?: true } = {},
@@ -41,7 +41,7 @@ async function rig(
           ...(options.feedEnd !== undefined && { feedEnd: options.feedEnd }),
           ...(options.streams !== undefined && { streams: options.streams }),
           ...(options.chainIds && { chainId: options.chainIds[i] as number }),
-          // The first replica is of the served feed, and has fewer blocks than the others.
+          // The first replica belongs to the served feed, and has fewer blocks than the others.
           ...(options.hasTwoFeeds && i === 0 && { generation: 2, chainFrom: 90 }),
         },
         { transport, clock },
@@ -82,7 +82,7 @@ async function rig(
   )
   const router = createRouter({ head, links, clock, metrics })
   await clock.advance(50)
-  /** Asks, lets time pass, and gives what came. */
+  /** Routes a call, advances time, and returns the outcome. */
   const ask = async ({ minBlock = 0, ms = 1, repeatable = true } = {}): Promise<Routed> => {
     const routed = router.ask(CALL, {
       minBlock,
@@ -101,7 +101,7 @@ function answeredAt(routed: Routed): number {
   return routed.kind === 'answer' ? routed.head.head.number : -1
 }
 
-test('requests are spread over the holders of the served head', async () => {
+test('the router spreads requests over the holders of the served head', async () => {
   const { ask, replicas, scope } = await rig([5, 5])
   for (let i = 0; i < 10; i++) assert.equal(answeredAt(await ask()), 105)
   assert.deepEqual(
@@ -111,7 +111,7 @@ test('requests are spread over the holders of the served head', async () => {
   await scope.close()
 })
 
-test('a read of the gateway that is repeated goes to each holder, also to the busiest', async () => {
+test('a repeated internal read goes to every holder, including the busiest', async () => {
   const { router, links, replicas, addresses, clock, scope } = await rig([5, 5, 5])
   mock.method(links.get(addresses[0] as string) as Link, 'inFlight', () => 9)
   const ask = ownReads(router, { clock, timeMaxMs: 1_000, isShared: true })
@@ -123,7 +123,7 @@ test('a read of the gateway that is repeated goes to each holder, also to the bu
   await scope.close()
 })
 
-test('a replica lost while it answers costs no request: another holder answers at the same head', async () => {
+test('the router retries on another holder at the same head if a replica disconnects mid-request', async () => {
   const { ask, replicas, transport, addresses, clock, scope } = await rig([5, 5])
   for (const replica of replicas) replica.answer = () => clock.sleep(50).then(() => echoHead(CALL, headAt(5)))
   const all = Promise.all(Array.from({ length: 8 }, () => ask({ ms: 0 })))
@@ -135,7 +135,7 @@ test('a replica lost while it answers costs no request: another holder answers a
   await scope.close()
 })
 
-test('a replica that stops without closing is given up after 300 ms and its requests are answered elsewhere', async () => {
+test('the router abandons a hung replica after 300 ms and retries its requests elsewhere', async () => {
   const { ask, transport, addresses, clock, scope } = await rig([5, 5])
   transport.stall(addresses[0] as string)
   const all = Promise.all([ask({ ms: 0 }), ask({ ms: 0 })])
@@ -144,7 +144,7 @@ test('a replica that stops without closing is given up after 300 ms and its requ
   await scope.close()
 })
 
-test('what the only replica was asked is not thrown away while it is silent: it may be slow, and nobody else can answer', async () => {
+test('the router keeps waiting for the only replica while it is silent, because it may just be slow', async () => {
   const { ask, replicas, transport, addresses, clock, scope } = await rig([5])
   const [replica] = replicas
   assert(replica !== undefined)
@@ -160,7 +160,7 @@ test('what the only replica was asked is not thrown away while it is silent: it 
   await scope.close()
 })
 
-test('where all replicas have too much to do, who asks is told so at once', async () => {
+test('the router reports overload at once if all replicas are overloaded', async () => {
   const { ask, replicas, scope } = await rig([5, 5])
   for (const replica of replicas) replica.answer = () => ({ kind: 'overloaded' })
   assert.equal((await ask({ ms: 5 })).kind, 'overloaded')
@@ -171,13 +171,13 @@ test('where all replicas have too much to do, who asks is told so at once', asyn
   await scope.close()
 })
 
-test('with all replicas lost a request waits half a second and is refused; the head is served on when they are back at it', async () => {
+test('with all replicas down a request fails after half a second, and serving resumes when they reach the head again', async () => {
   const { ask, transport, addresses, replicas, clock, head, scope } = await rig([5, 5])
   for (const address of addresses) transport.cut(address)
   assert.equal((await ask({ ms: 600 })).kind, 'unavailable')
   assert.equal(head.served()?.position, 5)
 
-  for (const replica of replicas) replica.apply(headAt(3)) // they come back from an older store
+  for (const replica of replicas) replica.apply(headAt(3)) // they restart from an older store
   for (const address of addresses) transport.heal(address)
   await clock.advance(2_000)
   assert.equal((await ask({ ms: 600 })).kind, 'unavailable', 'nothing is served below what was served')
@@ -188,7 +188,7 @@ test('with all replicas lost a request waits half a second and is refused; the h
   await scope.close()
 })
 
-test('a request waits for the head that it needs, and goes only to who holds it', async () => {
+test('a request waits for the head that it needs, and goes only to holders of that head', async () => {
   const { ask, replicas, clock, scope } = await rig([5, 5, 5])
   clock.after(20, () => replicas[2]?.apply(headAt(6)))
   assert.equal(answeredAt(await ask({ minBlock: 106, ms: 200 })), 106)
@@ -200,7 +200,7 @@ test('a request waits for the head that it needs, and goes only to who holds it'
   await scope.close()
 })
 
-test('a slow replica does not hold the head back, and is asked again once it has caught up', async () => {
+test('a slow replica does not stall the head, and receives requests again after catching up', async () => {
   const { ask, replicas, clock, scope } = await rig([5, 5])
   for (let position = 6; position < 20; position++) {
     replicas[0]?.apply(headAt(position))
@@ -215,11 +215,11 @@ test('a slow replica does not hold the head back, and is asked again once it has
   await scope.close()
 })
 
-test('what nobody holds any more after a reorg is bound again to the new head', async () => {
+test('the router rebinds a request to the new head if a reorg removed its head from all replicas', async () => {
   const { ask, replicas, clock, scope } = await rig([5, 5, 5])
   const branch = headAt(6, block(104, 1))
-  // Two have left the old branch, but the gateway does not know yet. They are asked at the old head and do
-  // not hold it.
+  // Two replicas have left the old branch, but their statuses have not reached the gateway yet. They receive
+  // requests at the old head, which they no longer have.
   for (const replica of replicas)
     replica.answer = async (body, { head }) =>
       head.position === 5 ? { kind: 'notHeld' } : echoHead(body, head)
@@ -235,7 +235,7 @@ test('what nobody holds any more after a reorg is bound again to the new head', 
   await scope.close()
 })
 
-test('a call for what is announced but not served waits for the next head and is answered there', async () => {
+test('a call for an announced block waits for the next head and is served there', async () => {
   const { ask, replicas, clock, scope } = await rig([5])
   const retry = { batch: false, items: [{ kind: 'retry', json: '{}' }] } as const
   const [replica] = replicas
@@ -250,7 +250,7 @@ test('a call for what is announced but not served waits for the next head and is
   await scope.close()
 })
 
-test('a starting gateway serves nothing before a replica has applied the feed up to its end', async () => {
+test('a starting gateway serves nothing until a replica has applied the feed up to its end', async () => {
   const { ask, replicas, clock, scope } = await rig([5], { feedEnd: 9 })
   assert.equal((await ask({ ms: 600 })).kind, 'unavailable')
   replicas[0]?.apply(headAt(8))
@@ -259,7 +259,7 @@ test('a starting gateway serves nothing before a replica has applied the feed up
   await scope.close()
 })
 
-test('a replica of another chain is not asked', async () => {
+test('the router sends no requests to a replica of another chain', async () => {
   const { ask, replicas, links, scope } = await rig([5, 50], { chainIds: [1, 2] })
   assert.equal(links.identity()?.chainId, 1)
   for (let i = 0; i < 4; i++) assert.equal(answeredAt(await ask()), 105)
@@ -268,7 +268,7 @@ test('a replica of another chain is not asked', async () => {
 })
 
 for (const afterMs of [10, 100])
-  test(`a request that nobody waits for any more after ${afterMs} ms is cancelled at its replica`, async () => {
+  test(`a request that its caller abandons after ${afterMs} ms is cancelled at the replica`, async () => {
     const { router, replicas, clock, scope } = await rig([5])
     let aborted = false
     const [replica] = replicas
@@ -294,7 +294,7 @@ for (const afterMs of [10, 100])
     await scope.close()
   })
 
-test('a request whose time was over before its turn came is late, and asks nobody', async () => {
+test('a request whose deadline has already passed times out without reaching a replica', async () => {
   const { router, replicas, clock, scope } = await rig([5])
   const { signal } = new AbortController()
   const outcome = await router.ask(CALL, {
@@ -308,7 +308,7 @@ test('a request whose time was over before its turn came is late, and asks nobod
   await scope.close()
 })
 
-test('a big answer does not make light ones wait for its end', async () => {
+test('a large response does not block light reads', async () => {
   const { ask, replicas, scope } = await rig([5])
   const [replica] = replicas
   assert(replica)
@@ -319,11 +319,11 @@ test('a big answer does not make light ones wait for its end', async () => {
   const big = await ask()
   const [item] = big.kind === 'answer' ? big.answer.items : []
   assert.equal(item?.kind, 'streamed')
-  assert.equal(answeredAt(await ask()), 105) // and its reader has not taken a byte yet
+  assert.equal(answeredAt(await ask()), 105) // while the large response is still unread
   await scope.close()
 })
 
-test('a draining replica is not asked and a refusal is made good elsewhere', async () => {
+test('the router skips a draining replica and retries a rejected request elsewhere', async () => {
   const { ask, replicas, clock, scope } = await rig([5, 5])
   replicas[0]?.port.drain()
   for (let i = 0; i < 4; i++) assert.equal(answeredAt(await ask()), 105)
@@ -332,7 +332,7 @@ test('a draining replica is not asked and a refusal is made good elsewhere', asy
   await scope.close()
 })
 
-test('every stream that a replica says it has is asked, and given up when it says that it has fewer', async () => {
+test('the router uses every stream that a replica advertises, and drops those that it no longer advertises', async () => {
   const { ask, replicas, transport, clock, links, scope } = await rig([5], { streams: 2 })
   const second = await startStubReplica(
     { address: 'replica-0:2', at: headAt(5), streams: 2 },
@@ -356,7 +356,7 @@ test('every stream that a replica says it has is asked, and given up when it say
   await scope.close()
 })
 
-test('a draining stream ends what it was asked, while another takes its address and what is asked from then on', async () => {
+test('a draining stream finishes its requests while its replacement at the same address serves new ones', async () => {
   const { ask, replicas, transport, clock, links, scope } = await rig([5])
   const old = replicas[0] as (typeof replicas)[0]
   old.answer = () => clock.sleep(400).then(() => echoHead(CALL, headAt(5)))
@@ -378,7 +378,7 @@ test('a draining stream ends what it was asked, while another takes its address 
   await scope.close()
 })
 
-test('a call is not referred to a replica of another feed, and does not wait for it', async () => {
+test('a call is not referred to a replica of another feed, and does not wait for one', async () => {
   const { router, replicas, links, clock, scope } = await rig([5, 5], { hasTwoFeeds: true })
   const request = '{"jsonrpc":"2.0","id":1,"method":"eth_getTransactionReceipt","params":["0x01"]}'
   const items = [{ kind: 'forward', request, otherwise: '{}' } as const]

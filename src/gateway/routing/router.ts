@@ -1,8 +1,11 @@
 /**
- * Finds the replica that answers a body of calls. The body is bound to one served head, and goes to a holder of that head that has what it
- * needs. After a failure another holder is asked. If a replica falls silent over a request, the request is tried once more and then
- * refused, because it may have stopped the replica. If a reorganisation takes the head away, the body is bound to the new one. The time to
- * wait for a head or a holder is shorter than the request's.
+ * Request router: binds a body of calls to one served head, and sends it to a replica that has that head and
+ * the required data.
+ *
+ * After a failure, another replica is tried. If a replica goes silent while handling a request, the request
+ * is retried once and then rejected, because it may have caused the hang. If a reorg removes the head, the
+ * body is rebound to the new one. The timeout for waiting for a head or a replica is shorter than the request
+ * timeout.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Answer, AnswerItem } from '#rpc/answer.ts'
@@ -17,44 +20,44 @@ import type { Asker, Outcome } from '#link/requests.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { FAILED_ATTEMPT_LABELS } from '#gateway/metrics.ts'
 
-/** Time that a request waits for a head or block that is not served yet (architecture §9). */
+/** How long a request waits for a head or block that is not served yet. */
 export const WAIT_MS = gatewayLimits.headWaitMaxMs.value
-/** Attempts of one request, over all heads that it was bound to. */
+/** Maximum attempts for one request, across all heads that it is bound to. */
 const ATTEMPTS_MAX = 16
 /** Replicas that may stop responding during one request before it is rejected as suspect. */
 const UNRESPONSIVE_REPLICAS_MAX = 2
 
 const SILENT_MS = gatewayLimits.statusTimeoutMs.value
-/** A replica that lags by more is not waited for. */
+/** A referral does not wait for a replica that lags by more blocks than this. */
 const NEAR_BLOCKS = 2
 const NONE: readonly Link[] = []
 
 export type Routed =
   | (Answered & { readonly kind: 'answer'; readonly head: HeadContext })
-  /** No head is served, the head is below `minBlock`, or no holder could be asked in time. */
+  /** No head is served, the head is below `minBlock`, or no holder was available in time. */
   | { readonly kind: 'unavailable' }
   | { readonly kind: 'overloaded' }
-  /** The request's own time is over. */
+  /** The request's deadline has passed. */
   | { readonly kind: 'late' }
 
 export interface Asking {
   readonly minBlock: number
   readonly untilMs: number
   readonly asker: Asker
-  /** False if a call of the body may not run twice. */
+  /** False if the body contains a call that must not run twice. */
   readonly repeatable: boolean
-  /** Undefined for the gateway's own reads of blocks. */
+  /** Undefined for the gateway's internal block reads. */
   readonly needs?: Needs | undefined
-  /** These are asked only if no other holder can be. */
+  /** Links to use only if no other holder is available. */
   readonly avoided?: readonly Link[] | undefined
 }
 
 export interface Router {
-  /** Answers the body at one head whose number is at least `minBlock`. */
+  /** Serves the body from replicas at a single head whose number is at least `minBlock`. */
   ask(body: Uint8Array, limits: Asking): Promise<Routed>
-  /** The head that `ask` would bind to now; undefined if it would wait. */
+  /** Returns the head that `route` would bind to now, or undefined if it would wait. */
   boundNow(limits: Pick<Asking, 'minBlock' | 'asker'>): HeadContext | undefined
-  /** The served head once it is at least `minBlock`, waited for as long as a request may wait. */
+  /** Resolves to the served head once it is at least `minBlock`, or to undefined after `WAIT_MS`. */
   head(minBlock: number, asker: Asker): Promise<HeadContext | undefined>
 }
 
@@ -86,7 +89,7 @@ export function createRouter(parts: Parts): Router {
 
 type JourneyParts = Parts & { readonly balancer: Balancer; readonly attempts: Attempts }
 
-/** One body, through all its attempts. */
+/** The routing state of one body across all its attempts. */
 class Journey implements Errand {
   readonly body: Uint8Array
   readonly needs: Needs
@@ -96,7 +99,7 @@ class Journey implements Errand {
   readonly #parts: JourneyParts
   readonly #startMs: number
   #burst: Asker['burst']
-  /** The position of its head, and the holders that have failed there. */
+  /** The position of the bound head, and the holders that have failed at it. */
   #position: number | undefined
   #tried = NONE
   #failure: 'unavailable' | 'overloaded' | 'late' = 'unavailable'
@@ -118,7 +121,7 @@ class Journey implements Errand {
     let attempt: Attempt | undefined
     for (let count = 0; count < ATTEMPTS_MAX; count++) {
       if (attempt === undefined) {
-        // A later head does not help overloaded replicas, so the user is told at once to retry.
+        // A later head does not help overloaded replicas, so fail at once and let the caller retry.
         const chosen =
           this.#choose() ?? (this.#failure !== 'overloaded' && (await this.#wait(() => this.#choose())))
         if (!chosen) break
@@ -126,7 +129,7 @@ class Journey implements Errand {
       }
       const outcome = await attempt.outcome
       attempts.end(attempt, outcome)
-      // After these outcomes, another attempt needs a later head than that of the burst.
+      // After these outcomes, another attempt needs a later head than the one that the burst is bound to.
       if (outcome.kind === 'notHeld' || outcome.kind === 'answer') this.#burst = undefined
       if (outcome.kind !== 'answer') {
         if (!this.#goesOnAfter(attempt, outcome)) break
@@ -147,14 +150,14 @@ class Journey implements Errand {
       if (!(await this.#wait(isLaterServed))) return routed
       attempt = undefined
     }
-    this.asker.explain?.(`no replica with ${this.needs.part} has answered at the served head`)
+    this.asker.explain?.(`no replica with ${this.needs.part} responded at the served head`)
     return { kind: this.#failure }
   }
 
   #choose(): Chosen | undefined {
     const at = this.#parts.head.bind(this.#startMs, this.#limits.minBlock, this.#burst)
     if (at === undefined) return undefined
-    // At a later head than the one that failed, every replica may be asked again.
+    // After the head has moved, replicas that failed at the old head may be tried again.
     if (at.position !== this.#position) this.#tried = NONE
     this.#position = at.position
     const tried = this.#tried
@@ -171,7 +174,7 @@ class Journey implements Errand {
     return this.#parts.head.wait(ready, Math.min(this.untilMs, sinceMs + WAIT_MS), this.asker.signal)
   }
 
-  /** Notes a failure. */
+  /** Records a failed attempt, and returns whether to retry. */
   #goesOnAfter({ holder, hedge }: Attempt, outcome: Exclude<Outcome, { kind: 'answer' }>): boolean {
     const { metrics } = this.#parts
     if (outcome.kind === 'late' || this.asker.signal.aborted) {
@@ -189,13 +192,19 @@ class Journey implements Errand {
     return this.#limits.repeatable || !mayHaveRun(outcome)
   }
 
-  /** For the calls that the first replica has left open. They keep its head, and so its feed. */
+  /**
+   * Returns the function that refers the calls that the first replica could not serve. They stay at its head,
+   * and therefore on its feed.
+   */
   #askingAt({ head, from }: { readonly head: HeadContext; readonly from: Link }): AskFitting {
     const { balancer, attempts, clock, metrics } = this.#parts
     const links = this.#parts.links.within(feedOf(from.member))
     const { asker, untilMs, needs } = this
     const tried = new Set<Link>()
-    /** An archive is often the last to have a new head. */
+    /**
+     * Returns whether a replica is worth waiting for. An archive replica is often the last to reach a new
+     * head.
+     */
     const mayCome = (link: Link): boolean => {
       const { status, atMs = 0 } = link.heard() ?? {}
       const isNear = (status?.head?.head.number ?? -Infinity) + NEAR_BLOCKS >= head.head.number
@@ -212,14 +221,14 @@ class Journey implements Errand {
         if (holder === undefined) break
         tried.add(holder.link)
         metrics.reroutedRequests.add(1)
-        asker.explain?.('some calls need more than that replica holds')
+        asker.explain?.('referred calls that need more data than that replica stores')
         const attempt = attempts.begin({ body, needs, asker, untilMs }, { holder, head }, 'alone')
         const outcome = await attempt.outcome
         attempts.end(attempt, outcome)
         if (outcome.kind === 'answer') return { answer: outcome.answer, from: holder.link }
         if (outcome.kind === 'late' || outcome.kind === 'silent' || asker.signal.aborted) break
       }
-      return 'away'
+      return 'unreachable'
     }
   }
 }
@@ -228,7 +237,7 @@ function isReferred({ kind }: AnswerItem): boolean {
   return kind === 'forward'
 }
 
-/** A call asked for a block that is announced but not served yet. */
+/** Returns true if a call requested a block that is announced but not served yet. */
 function mayKnowLater(answer: Answer): boolean {
   return answer.items.some((item) => item.kind === 'retry')
 }

@@ -16,7 +16,7 @@ const ofChain =
   (method, params) =>
     method === 'eth_chainId' ? { result: chainId } : says(method, params)
 
-test('a slow replica delays five light reads by the hedge, then gets only probes, and is used again when it is well', async () => {
+test('a slow replica delays five light reads until their hedge, then gets only probes until it recovers', async () => {
   let delayMs = 250
   const slow: Server = () => stage.clock.sleep(delayMs).then(() => ({ result: 'slow' }))
   await using stage = await openStage({ replicas: [{ says: slow }, saying('fast')] })
@@ -30,7 +30,7 @@ test('a slow replica delays five light reads by the hedge, then gets only probes
   assert.equal(stage.replicas[0]?.asked.length, 15)
 })
 
-test('where all replicas are slow, hedges stay within their budget, and heavy calls get none', async () => {
+test('hedges stay within their budget if all replicas are slow, and heavy calls are never hedged', async () => {
   const says: Server = () => stage.clock.sleep(100).then(() => ({ result: 1 }))
   await using stage = await openStage({ replicas: [{ says }, { says }] })
   const askedFor = async (body: unknown): Promise<number> => {
@@ -44,7 +44,7 @@ test('where all replicas are slow, hedges stay within their budget, and heavy ca
   assert.equal(await askedFor(BALANCE), 210)
 })
 
-test('the only replica is asked although its breaker is open', async () => {
+test('the only replica receives requests even with an open circuit breaker', async () => {
   let isBroken = true
   await using stage = await openStage({
     replicas: [{ says: () => (isBroken ? assert.fail() : { result: 1 }) }],
@@ -54,7 +54,7 @@ test('the only replica is asked although its breaker is open', async () => {
   assert.equal((await stage.post(BALANCE)).json.result, 1)
 })
 
-test('old state is read at the archive and a proof at the replica with a trie, and neither at a master', async () => {
+test('old state is read from the archive and a proof from the replica with a trie, never from a master', async () => {
   const prover: Server = (method) => (method === 'eth_getProof' ? { result: 'proof' } : undefined)
   const archive: Server = (method) => (method === 'eth_getProof' ? undefined : { result: 'old' })
   await using stage = await openStage({
@@ -73,7 +73,7 @@ test('old state is read at the archive and a proof at the replica with a trie, a
   }
 })
 
-test('replicas with one part each share a batch at one head, and a missing part is an error to retry', async () => {
+test('replicas that each store one part share a batch at one head, and a missing part is a retryable error', async () => {
   const holding = (holds: 'state' | 'index') => ({
     holds,
     says: (method: string) =>
@@ -105,7 +105,7 @@ test('replicas with one part each share a batch at one head, and a missing part 
   assert.deepEqual([json[0].result, json[1].error.message], ['state', 'not here'])
 })
 
-test('a call that no client can answer goes to the first capable upstream, and is marked', async () => {
+test('a call that no execution client can serve goes to the first capable upstream, and the response is marked', async () => {
   const pruned = { error: { code: -32000, message: 'missing trie node' } }
   await using stage = await openStage({
     replicas: [cannot],
@@ -121,12 +121,12 @@ test('a call that no client can answer goes to the first capable upstream, and i
   assert.deepEqual([json.result, headers['x-drover-forwarded']], ['old', 'upstream'])
   assert.match(
     String(headers['x-drover-explain']),
-    /asked master .*; upstream 1: of another chain; upstream 2: no answer; upstream 3: lacks the data; upstream 4: answered$/,
+    /asked master .*; upstream 1: wrong chain; upstream 2: no response; upstream 3: lacks the data; upstream 4: responded$/,
   )
   assert.deepEqual((await stage.post(rpc('eth_getBalance', ['0x1', 'pending']))).json.error, pruned.error)
 })
 
-test('a forwarded answer that is dropped for memory is a reason to retry, and no upstream is asked', async () => {
+test('a forwarded response that is dropped under memory pressure is a retryable error, and no upstream is queried', async () => {
   let isShort = false
   const says = mock.fn(() => ({ result: 'old' }))
   await using stage = await openStage({
@@ -139,7 +139,7 @@ test('a forwarded answer that is dropped for memory is a reason to retry, and no
   assert.deepEqual([status, json.error.code, says.mock.callCount()], [503, -32005, 0])
 })
 
-test('an upstream that leaves the served chain during a call by numbers gives no answer, and its errors show no key', async () => {
+test('an upstream that leaves the served chain during a by-number call is ignored, and its errors reveal no key', async () => {
   const hashes = [5, 5, 5, 6].map((position) => headAt(position).head.hash)
   const says: Server = (method) =>
     method === 'eth_getBalance'
@@ -151,7 +151,7 @@ test('an upstream that leaves the served chain during a call by numbers gives no
   assert.equal((await stage.post(OLD_BALANCE)).json.error.message, 'no plan for ••••')
 })
 
-test('an archive that is slow, or late with the head, is waited for; one that lags far is a reason to retry', async () => {
+test('a referral waits for a slow or slightly lagging archive, and fails as retryable for one that lags far', async () => {
   const archive: Server = () => stage.clock.sleep(30).then(() => ({ result: 'old' }))
   const small = { ...cannot, historyFrom: 90 }
   await using stage = await openStage({
@@ -171,13 +171,13 @@ test('an archive that is slow, or late with the head, is waited for; one that la
   assert.equal((await stage.post(OLD_BALANCE)).status, 503)
 })
 
-test("while the masters give no answer, a replica's error is a reason to retry", async () => {
+test("a replica's error becomes retryable while no master responds", async () => {
   await using stage = await openStage({ replicas: [cannot], masters: [() => undefined] })
   const { status, json } = await stage.post(OLD_BALANCE)
   assert.deepEqual([status, json.error.code], [503, -32005])
 })
 
-test('a client that has not reached the old blocks cannot say that they lack a receipt', async () => {
+test('a null receipt is ignored from an execution client that has not reached the old blocks', async () => {
   const replicas = [{ ...cannot, chainFrom: 50 }]
   await using stage = await openStage({ replicas, masters: [() => ({ result: null })] })
   const [master = assert.fail()] = stage.masters
@@ -192,7 +192,7 @@ test('a client that has not reached the old blocks cannot say that they lack a r
   }
 })
 
-test('a transaction is not called unknown while an archive that may have it lags', async () => {
+test('a transaction is not reported as unknown while an archive that may have it lags', async () => {
   const small = { ...cannot, historyFrom: 90, chainFrom: 90 }
   await using stage = await openStage({
     replicas: [cannot, small, small],
@@ -204,7 +204,7 @@ test('a transaction is not called unknown while an archive that may have it lags
   assert.equal((await stage.post(rpc('drover_transactionStatus', [`0x${'11'.repeat(32)}`]))).status, 503)
 })
 
-test('the breaker of an upstream opens when it is down, and not over the calls of one user', async () => {
+test('the circuit breaker of an upstream opens when it is down, but not because of the calls of one caller', async () => {
   let [isDown, asked] = [false, 0]
   const says: Server = (method) => (
     asked++, isDown || method === 'eth_call' ? undefined : { result: '0x539' }
@@ -217,7 +217,7 @@ test('the breaker of an upstream opens when it is down, and not over the calls o
   assert.equal(asked, 6)
 })
 
-test('a new head waits for a replica of each part, but only for a second', async () => {
+test('a new head waits at most a second for a replica of each part', async () => {
   const state = { ...saying('state'), holds: 'state' } as const
   await using stage = await openStage({ replicas: [state, state, { ...saying('index'), holds: 'index' }] })
   for (const replica of stage.replicas.slice(0, 2)) replica.apply(headAt(6))
@@ -227,7 +227,7 @@ test('a new head waits for a replica of each part, but only for a second', async
   assert.equal((await stage.post(BALANCE)).headers['x-block-number'], '106')
 })
 
-test("a client's null is not passed on while the replica with older blocks cannot be asked", async () => {
+test('a null from an execution client is not returned while the replica with older blocks is unreachable', async () => {
   await using stage = await openStage({
     replicas: [saying('old'), { ...cannot, chainFrom: 90 }, { ...cannot, chainFrom: 90 }],
     masters: [() => ({ result: null })],
@@ -239,7 +239,7 @@ test("a client's null is not passed on while the replica with older blocks canno
   assert.equal((await stage.post(receipt)).status, 503)
 })
 
-test('the forwarded answers of one batch have a limit together, and no master is asked beyond it', async () => {
+test('the forwarded responses of a batch share a size limit, beyond which no master is queried', async () => {
   const result = 'x'.repeat(gatewayLimits.forwardedBytesMax.value / 32)
   await using stage = await openStage({ replicas: [cannot], masters: [() => ({ result })] })
   const { json } = await stage.post(Array.from({ length: 100 }, () => rpc('txpool_content')))
@@ -248,7 +248,7 @@ test('the forwarded answers of one batch have a limit together, and no master is
   assert.equal(stage.masters[0]?.asked.length, 32)
 })
 
-test('one replica far ahead of all clients does not fail X-Max-Lag', async () => {
+test('a replica far ahead of all execution clients does not make X-Max-Lag fail', async () => {
   await using stage = await openStage({
     replicas: [saying(1), saying(1), saying(1)],
     masters: [() => undefined],
@@ -260,7 +260,7 @@ test('one replica far ahead of all clients does not fail X-Max-Lag', async () =>
   assert.deepEqual([await status('1'), await status('0')], [200, 503])
 })
 
-test('a batch below its X-Min-Block waits once, and each call names the cause', async () => {
+test('a batch below its X-Min-Block waits once, and each call reports the cause', async () => {
   await using stage = await openStage({ replicas: [saying(1)] })
   const { json, ms } = await stage.post([BALANCE, rpc('eth_blockNumber')], {
     headers: { 'x-min-block': '999' },
@@ -269,7 +269,7 @@ test('a batch below its X-Min-Block waits once, and each call names the cause', 
   for (const { error } of json) assert.match(error.message, /below X-Min-Block/)
 })
 
-test('an old read goes to a client at the head before one that lags, and to none that cannot answer', async () => {
+test('a historical read prefers an execution client at the head to a lagging one, and skips those that cannot serve it', async () => {
   const clients = [
     { state: 'maintained', number: 105, behind: 0 },
     { state: 'there', number: 85, behind: 20 },
@@ -286,7 +286,7 @@ test('an old read goes to a client at the head before one that lags, and to none
   assert.equal((await stage.post(OLD_BALANCE)).json.result, 1)
 })
 
-test('history is not called pruned while a server that may have it cannot be asked', async () => {
+test('history is not reported as pruned while a server that may have it is unreachable', async () => {
   const pruned = { error: { code: 4444, message: 'pruned history unavailable' } }
   const silent: Server = () => new Promise(() => {})
   const codeWith = async (others: { master?: Server; upstream?: Server }): Promise<unknown> => {

@@ -4,7 +4,7 @@ import { utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { Topics } from './topics.ts'
 
-test('a million requests in a loop are estimated from a thousand samples, and users cannot choose names', () => {
+test('UsageSampler estimates a million looping requests from a thousand samples, and records no caller-chosen names', () => {
   const prng = createPrng(1)
   let samples = 0
   const topics = new Topics({ unit: () => ++samples && prng.unit() })

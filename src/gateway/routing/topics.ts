@@ -1,11 +1,11 @@
 /**
- * Estimates which methods and contracts users ask for. It reads the start of a few hundred requests between two takes,
- * however many come. Each other request costs one subtraction.
+ * Estimates by sampling which methods and contracts callers request. Between two calls of `take` it reads the
+ * start of a few hundred requests, however many arrive. Every other request costs one subtraction.
  */
 import type { Random } from '#io/random.ts'
 import { METHODS } from '#rpc/method-table.ts'
 
-/** After this many samples the distance between two doubles. */
+/** The sampling interval doubles after this many samples. */
 const SAMPLES_PER_STRIDE = 64
 const READ_BYTES_MAX = 1_024
 const TOPIC = /"method"\s*:\s*"(\w{1,64})"|"(?:to|address)"[\s:[]*"(0x[\da-fA-F]{40})"/g
@@ -17,7 +17,10 @@ export class Topics {
   readonly #decoder = new TextDecoder()
   #counts: Counts = { methods: new Map(), contracts: new Map() }
   #samples = 0
-  /** How many requests the next sample stands for, and how many remain until it. At 0 nothing is sampled. */
+  /**
+   * How many requests the next sample represents, and how many remain until it is taken. Nothing is sampled
+   * at 0.
+   */
   #stride = 0
   #left = 0
 
@@ -29,7 +32,7 @@ export class Topics {
     if (this.#left > 0 && --this.#left === 0) this.#sample(body)
   }
 
-  /** The counts since the last take. Counting begins with the first take. */
+  /** Returns the counts since the last call and resets them. Sampling starts with the first call. */
   take(): Counts {
     const counts = this.#counts
     this.#counts = { methods: new Map(), contracts: new Map() }
@@ -47,7 +50,7 @@ export class Topics {
       if (contract !== undefined) count(this.#counts.contracts, contract.toLowerCase())
       else count(this.#counts.methods, Object.hasOwn(METHODS, method) ? method : 'other')
     }
-    // A fixed distance would always hit the same request of a client's loop.
+    // Randomize the interval: a fixed one would always hit the same request in a caller's loop.
     const most = 2 ** Math.floor(++this.#samples / SAMPLES_PER_STRIDE)
     this.#left = this.#stride = 1 + Math.floor(this.#random.unit() * most)
   }

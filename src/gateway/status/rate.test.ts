@@ -3,7 +3,7 @@ import test from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createRate } from './rate.ts'
 
-test('an event counts for the second after it, and for a minute', async () => {
+test('Rate counts an event in the following second and for one minute', async () => {
   const clock = createVirtualClock()
   const rate = createRate(clock)
   rate.count()

@@ -1,4 +1,7 @@
-/** Events in the last whole second and in the last minute, for people; metrics have the counters. */
+/**
+ * Sliding-window event counter for `/status`: counts the last full second and the last minute. Monitoring
+ * should use the metrics counters instead.
+ */
 import type { Clock } from '#io/clock.ts'
 
 const SECONDS = 60
@@ -15,7 +18,7 @@ export function createRate(clock: Clock): Rate {
   let total = 0
   let second = 0
   let inSecond = 0
-  /** Whole seconds, the newest last. */
+  /** Counts of the past full seconds, newest last. */
   let before: readonly number[] = []
   const turn = (): void => {
     const now = Math.floor(clock.nowMs() / 1_000)

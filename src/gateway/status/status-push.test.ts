@@ -18,7 +18,7 @@ function readerOf(push: StatusPush, unreadBytes = 0) {
   return reader
 }
 
-test('a status leaves at a change, at most ten times and at least twice a second, and only for readers', async () => {
+test('StatusPush sends on change, between two and ten times per second, and only while it has readers', async () => {
   const clock = createVirtualClock()
   const startMs = clock.nowMs()
   const madeMs: number[] = []
@@ -36,7 +36,7 @@ test('a status leaves at a change, at most ten times and at least twice a second
   assert.equal(reader.messages, 5)
 })
 
-test('a reader that does not read is skipped, and one reader too many is closed', async () => {
+test('StatusPush skips a slow reader, and closes a reader over the limit', async () => {
   const clock = createVirtualClock()
   const push = createStatusPush(() => 1, clock)
   const slow = Array.from({ length: READERS_MAX }, () => readerOf(push, 1))

@@ -1,6 +1,7 @@
 /**
- * `/status` over a WebSocket. The gateway sends its whole status when the served head moves, and twice a second
- * otherwise, so that silence means a stopped gateway. Without a reader no timer runs.
+ * Streams `/status` over a WebSocket. The gateway sends its full status whenever the served head moves, and
+ * twice per second otherwise, so silence means that the gateway has stopped. No timer runs while there are no
+ * readers.
  */
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock, Timer } from '#io/clock.ts'
@@ -15,7 +16,10 @@ const UNSUPPORTED_DATA = 1003
 const TRY_AGAIN_LATER = 1013
 
 export interface StatusPush {
-  /** Sends to this socket until it is lost. Closes it if there are too many, or if it sends a message. */
+  /**
+   * Sends statuses to this socket until it disconnects. Closes it if there are too many readers, or if it
+   * sends a message.
+   */
   add(socket: ServedWebSocket): void
   changed(): void
 }
@@ -32,7 +36,7 @@ export function createStatusPush(status: () => unknown, clock: Clock): StatusPus
   const send = (): void => {
     sentMs = clock.nowMs()
     const message = [utf8(JSON.stringify(status()))]
-    // A slow reader skips a status, because the next one is whole too.
+    // A slow reader can skip a status, because each one is complete.
     for (const reader of readers) if (reader.unreadBytes() === 0) reader.send(message)
     sendAfter(PAUSE_MS_MAX)
   }

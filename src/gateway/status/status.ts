@@ -1,4 +1,7 @@
-/** The page GET /status: the served head, and every replica and master of the directory. `drover status` and `drover dev` read it. */
+/**
+ * The `GET /status` endpoint: reports the served head and every replica and master in the directory. `drover
+ * status` and `drover dev` read it.
+ */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Part } from '#chain/part.ts'
 import type { Status } from '#link/client.ts'
@@ -11,43 +14,43 @@ import type { Identity, Links } from '#gateway/routing/links.ts'
 import type { ServedHead, Times } from './times.ts'
 
 export interface GatewayStatus {
-  /** Since the gateway's start. */
+  /** Time since the gateway started. */
   readonly upSeconds: number
   readonly cluster: string | null
   readonly chainId: number | null
   readonly generation: number | null
-  /** Present if the gateway shares its head. All other fields describe the served feed. */
+  /** Present if the gateway belongs to a gateway group. All other fields describe the served feed. */
   readonly front?: FrontStatus | undefined
   readonly head: {
     readonly number: number
     readonly hash: string
     readonly position: number
-    /** Since this gateway began to serve it. */
+    /** Time since this gateway started serving this head. */
     readonly ageSeconds: number
   } | null
-  /** The newest ones that were served, newest first. */
+  /** The most recently served heads, newest first. */
   readonly heads: readonly ServedHead[]
   readonly safe: number | null
   readonly finalized: number | null
-  /** The highest block that some replica has seen proven. */
+  /** The highest block that any replica reports as proven. */
   readonly verified: number | null
   readonly replicas: readonly ReplicaLine[]
   readonly masters: readonly MasterLine[]
-  /** In an overlay: names of further replicas, which have stopped lately, are avoided or are out of reach. */
+  /** With gossip: the names of other replicas that stopped recently, are being avoided or are unreachable. */
   readonly unlisted?: readonly string[] | undefined
-  /** The master that publishes blocks at once, as the masters judge from the feed. */
+  /** The master that publishes blocks without delay, as the masters determine it from the feed. */
   readonly leader: string | null
-  /** Present while a dispute of two masters stops the head. */
+  /** Present while a dispute between two masters stalls the head. */
   readonly dispute?: DisputeReport | undefined
-  /** Codes of the conditions that the gateway is in (telemetry/condition-table.ts). */
+  /** Codes of the gateway's active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
-  /** HTTP requests since the start, those answered now, and those in the last whole second. */
+  /** Request counts: the total since startup, those in flight, and those in the last full second. */
   readonly requests: number
   readonly inFlight: number
   readonly requestsPerSecond: number
-  /** Requests that were refused or got no answer. */
+  /** Requests that were rejected or could not be served. */
   readonly failedInLastMinute: number
-  /** Transactions kept until a block has them. */
+  /** Transactions that the gateway tracks until a block includes them. */
   readonly pendingTransactions: number
 }
 
@@ -55,45 +58,45 @@ export interface ReplicaLine extends Partial<Pick<ReplicaStatus, 'chainFrom' | '
   readonly address: string
   readonly id: string
   readonly phase: ReplicaStatus['phase'] | 'away'
-  /** Time in this phase, as this gateway saw it; null if the replica was never linked. */
+  /** Time in this phase as observed by this gateway; null if the replica has never connected. */
   readonly phaseSeconds: number | null
   readonly position: number | null
   readonly head: number | null
-  /** Blocks behind the highest block announced; null while away. */
+  /** Blocks behind the highest announced block; null while the replica is unreachable. */
   readonly lag: number | null
   readonly inFlight: number
-  /** Its answer threads that are linked. */
+  /** Number of its RPC threads that are connected. */
   readonly streams: number
   readonly routable: boolean
-  /** First position that the feed holds, as the replica saw it last. */
+  /** The first position that the feed retains, as last seen by the replica. */
   readonly feedFirst: number | null
   /**
-   * How long the feed would keep the store's next record if the store stopped now. Null if unknown, or if
-   * unlimited (feedFirst is 0).
+   * How long the feed would retain the replica's next record if the replica stopped now. Null if unknown, or
+   * if unlimited (`feedFirst` is 0).
    */
   readonly feedCoverSeconds: number | null
-  /** Time since the replica last heard a record of the feed. */
+  /** Time since the replica last received a feed record. */
   readonly feedSilentSeconds: number | null
-  /** Codes of the conditions that it is in (telemetry/condition-table.ts). */
+  /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
-  /** Newest schema of the feed's records that it reads; null while away. */
+  /** The newest feed record version that it can read; null while it is unreachable. */
   readonly recordVersion: number | null
-  /** Its store began beside a running node (docs/attach.md). */
+  /** True if its store was attached to a running node, and so started with partial state (docs/attach.md). */
   readonly hasHoles: boolean
-  /** Present if it holds only this part. */
+  /** Present if it stores only this part of the chain. */
   readonly holds?: Part
 }
 
 export interface MasterLine {
   readonly address: string
   readonly id: string
-  /** The state of its execution client; `unlinked` while the master itself cannot be asked. */
+  /** The state of its execution client; `unlinked` while the master itself is unreachable. */
   readonly client: ClientState | 'unlinked'
-  /** The client's time in this state; null if the master was never linked. */
+  /** How long the execution client has been in this state; null if the master has never connected. */
   readonly clientSeconds: number | null
-  /** The client's head. */
+  /** The execution client's head block number. */
   readonly head: number | null
-  /** Blocks below the highest head that is decided on the feed. */
+  /** Blocks behind the highest head that is decided on the feed. */
   readonly behind: number | null
   readonly inFlight: number
   /** Condition codes, as for a replica. */
@@ -204,7 +207,7 @@ function describeMaster(address: string, { links, times }: StatusFacts): MasterL
   }
 }
 
-/** The master that has read most of the feed is first. */
+/** Returns the statuses of the responsive masters. The one that has read the most of the feed is first. */
 function heardMasters({ links, times }: StatusFacts): readonly MasterStatus[] {
   const heard = links.all('master').filter(({ group }) => times.isHeard(group))
   return heard

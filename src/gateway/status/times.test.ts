@@ -4,7 +4,7 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createTimes } from './times.ts'
 
-test('a reader that comes late still learns when each of the newest heads was served', async () => {
+test('StatusTimestamps keeps the time at which each recent head was first served', async () => {
   const clock = createVirtualClock()
   const times = createTimes(clock)
   for (let number = 1; number <= 20; number++) {
@@ -19,7 +19,7 @@ test('a reader that comes late still learns when each of the newest heads was se
   ])
 })
 
-test('a member is in its state since the state changed, however often it is told', async () => {
+test('StatusTimestamps measures a member state from its last change, however often it is reported', async () => {
   const clock = createVirtualClock()
   const times = createTimes(clock)
   assert.equal(times.stateSeconds('r1'), null)
@@ -34,7 +34,7 @@ test('a member is in its state since the state changed, however often it is told
   assert.deepEqual([times.isHeard('r1'), times.stateSeconds('r1'), times.upSeconds()], [false, 1, 3])
 })
 
-test('a member that is linked and silent is away since its last word, and begins anew when it speaks', async () => {
+test('a connected but silent member counts as down since its last status, and starts over with the next one', async () => {
   const clock = createVirtualClock()
   const times = createTimes(clock)
   times.memberIs('r1', 'ready')

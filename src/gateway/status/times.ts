@@ -1,38 +1,49 @@
 /**
- * The times on /status: when the gateway began to serve each head, and when each member entered its state.
+ * Timestamps for `/status`: when the gateway started serving each head, and when each member entered its
+ * current state.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Clock } from '#io/clock.ts'
 
 /**
- * Enough that a reader who polls once a second sees every head of a one-second chain, and of most faster
- * ones.
+ * Enough for a reader that polls once per second to see every head of a chain with one-second blocks, and of
+ * most faster chains.
  */
 const HEADS_KEPT = 16
-/** A member sends its status ten times a second. This limit is for display: routing reacts much sooner. */
+/** Members send ten statuses per second. This timeout is for display only: routing reacts much sooner. */
 const SILENT_MS = 1_000
 
 export interface ServedHead {
   readonly number: number
   readonly hash: string
-  /** Since this gateway began to serve it. */
+  /** Time since this gateway started serving this head. */
   readonly ageMs: number
 }
 
 export interface Times {
-  /** Whole seconds since the gateway began. */
+  /** Returns the gateway's uptime in whole seconds. */
   upSeconds(): number
-  /** The gateway serves another head from now on. */
+  /** Records that the gateway now serves a new head. */
   headMoved(head: BlockRef): void
-  /** Newest first. */
+  /** Returns the recently served heads, newest first. */
   heads(): readonly ServedHead[]
-  /** To be called with each status. @param address of the member, as in the directory */
+  /**
+   * Records a member's state. Call it for every status.
+   *
+   * @param address the member's address in the directory
+   */
   memberIs(address: string, state: string): void
-  /** The member's link is lost. */
+  /** Records that the link to a member was lost. */
   memberLeft(address: string): void
-  /** False for a member that is linked and says nothing: it is paused, or its machine is gone. */
+  /**
+   * Returns false if a member is disconnected, or connected but silent because it is paused or its machine is
+   * down.
+   */
   isHeard(address: string): boolean
-  /** Whole seconds that the member has been in its state, or silent; null if it was never linked. */
+  /**
+   * Returns the whole seconds for which a member has been in its state, or silent; null if it has never
+   * connected.
+   */
   stateSeconds(address: string): number | null
 }
 

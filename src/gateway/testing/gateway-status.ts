@@ -1,4 +1,4 @@
-/** The `/status` of a gateway whose cluster has no block yet. */
+/** Test fixture: the `/status` of a gateway whose cluster has no blocks yet. */
 import type { GatewayStatus } from '#gateway/status/status.ts'
 
 export function gatewayStatus(members: Pick<GatewayStatus, 'replicas' | 'masters'>): GatewayStatus {

@@ -1,6 +1,8 @@
 /**
- * Execution clients with one chain and a pool each, for one account. They answer as geth does: `nonce too low`, `already known`, and the nonce
- * of `pending` counts the pool. They tell each other nothing, so a transaction is in a block only if a client that builds it was given it.
+ * Fake execution clients for a single account, which share one chain and have one transaction pool each. They
+ * respond as geth does: with `nonce too low`, with `already known`, and with a `pending` nonce that includes
+ * the pool. They do not gossip, so a block includes a transaction only if the client that builds it has
+ * received that transaction.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { Fault } from '#lib/fault.ts'
@@ -12,10 +14,13 @@ import type { ExecutionClient } from '#master/client/client.ts'
 const TIMEOUT_MS = 10_000
 const BLOCK_TRANSACTIONS_MAX = 200
 
-/** Hashes of the account's transactions, in the order of their nonces, and how many each block ends with. */
+/**
+ * The shared chain: the account's transaction hashes in nonce order, and the transaction count after each
+ * block.
+ */
 export class PoolChain {
   readonly hashes: string[] = []
-  /** Number of the block without any transaction. */
+  /** Number of the first block, which has no transactions. */
   readonly first: number
   readonly #counts: number[] = [0]
 
@@ -31,7 +36,7 @@ export class PoolChain {
     return this.#counts[Math.min(number, this.number) - this.first] ?? 0
   }
 
-  /** The block with this transaction, up to `number`. */
+  /** Returns the number of the block that includes this transaction, searching up to block `number`. */
   placeOf(hash: string, number: number): number | undefined {
     const nonce = this.hashes.indexOf(hash)
     if (nonce < 0 || nonce >= this.nonceAt(number)) return undefined
@@ -54,9 +59,9 @@ export function rawTransaction(nonce: number): string {
 
 export interface PoolClient extends ExecutionClient {
   readonly pool: ReadonlyMap<number, string>
-  /** Reads of `pending` that it was asked. */
+  /** Number of reads of `pending` that it has received. */
   pendingReads: number
-  /** Blocks that it has not heard of. */
+  /** Number of blocks that it lags behind the chain. */
   behind: number
   head(): number
   hangs(): boolean
@@ -100,10 +105,10 @@ export function createPoolClient(chain: PoolChain, clock: Clock): PoolClient {
       if (healed === undefined) return answer(method, params)
       const late = clock.sleep(TIMEOUT_MS).then(() => 'late' as const)
       if ((await Promise.race([healed.promise, late])) === 'late')
-        throw new Fault('master/client-timeout', 'the client does not answer')
+        throw new Fault('master/client-timeout', 'request to execution client timed out')
       return answer(method, params)
     },
-    call: () => Promise.reject(new Error('a forwarded call is an ask')),
+    call: () => Promise.reject(new Error('forwarded calls must not use call()')),
     connected: () => true,
     run: async () => {},
   }

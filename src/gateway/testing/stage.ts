@@ -1,6 +1,4 @@
-/**
- * A whole gateway in front of stubs of replicas, masters and servers outside the cluster, on virtual time.
- */
+/** Test harness: a full gateway in front of stub replicas, masters and external servers, on virtual time. */
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { createDirectory } from '#link/directory.ts'
@@ -15,7 +13,10 @@ import type { AnswerItem } from '#rpc/answer.ts'
 import { type ClientAnswer, type StubMaster, startStubMaster } from './stub-master.ts'
 import { headAt, SECRET, type StubReplica, startStubReplica } from './stub-replica.ts'
 
-/** Undefined: a replica leaves the call to others, and any other server fails. */
+/**
+ * Handles a call at a stub. Returning undefined makes a replica refer the call to others, and any other
+ * server fail.
+ */
 export type Server = StubMaster['answer']
 
 interface Cast {
@@ -75,7 +76,7 @@ export async function openStage(cast: Cast) {
     scope,
   )
   await clock.advance(50)
-  /** Lets no time pass. */
+  /** Sends a request without advancing virtual time. */
   const begin = async (body: unknown, more?: Partial<HttpRequest>) => {
     const startMs = clock.nowMs()
     const response = await gateway.handle(requestOf(body, more))

@@ -1,4 +1,7 @@
-/** A master as a gateway sees it: the real link port, over a client standing and an answering function that the test sets. */
+/**
+ * Stub master for gateway tests: a real link server, with an execution client status and a request handler
+ * that the test sets.
+ */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import type { ClientKey } from '#lib/fairness/room.ts'
@@ -17,14 +20,14 @@ export type ClientAnswer =
 
 export interface StubMaster {
   readonly port: LinkPort
-  /** Methods that it was asked, in order. */
+  /** The methods that it has received, in order. */
   readonly asked: string[]
-  /** The users that these calls came from. */
+  /** The callers of those methods. */
   readonly users: Set<ClientKey>
   client: ClientStanding
-  /** The newest head that the feed decided; undefined until the master has read it. */
+  /** The newest head that the feed has decided; undefined until the master has read it. */
   head: HeadContext | undefined
-  /** Undefined: the client is away. */
+  /** Handles a forwarded call. Returning undefined simulates an execution client that is down. */
   answer: (
     method: string,
     params: readonly unknown[],

@@ -1,4 +1,7 @@
-/** A replica as a gateway sees it: the real link port, over a feed position that the test sets and an answering function of its own. */
+/**
+ * Stub replica for gateway tests: a real link server, with a feed position and a request handler that the
+ * test sets.
+ */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
@@ -11,31 +14,33 @@ import type { Answer } from '#rpc/answer.ts'
 import { type LinkPort, openLinkPort } from '#link/server.ts'
 import type { LinkPortParts } from '#link/server-deps.ts'
 
-/** The secret of all stubs, because their addresses are not on this machine. */
+/** The cluster secret of all stubs. They need one because their addresses are not local. */
 export const SECRET = 'sesame'
 
 export function block(number: number, branch = 0): BlockRef {
   return { number, hash: `0x${(number * 16 + branch).toString(16).padStart(64, '0')}` as BlockHash }
 }
 
-/** A head without reorganisations: number 100 + position. */
+/**
+ * Returns the head at a feed position on a chain without reorgs, where the block number is 100 + position.
+ */
 export function headAt(position: number, head = block(100 + position)): HeadContext {
   return { position, head, safe: block(90), finalized: block(80) }
 }
 
 export interface StubReplica {
   readonly port: LinkPort
-  /** Calls that it was asked, in order, with the head of each. */
+  /** The requests that it has received, in order, each with its head. */
   readonly asked: { readonly body: string; readonly head: HeadContext }[]
   /** Applies the feed up to and including this head. */
   apply(head: HeadContext): void
-  /** Told before the next status. */
+  /** Head moves to send before the next status. */
   readonly moves: HeadMove[]
   phase: 'ready' | 'catchingUp'
   answer: NonNullable<LinkPortParts['answer']>
 }
 
-/** Answers each call with the number of the head that it was bound to, as its result. */
+/** Responds to each call with the number of the head that it was bound to. */
 export function echoHead(body: Uint8Array, head: HeadContext): Answer {
   const parsed = JSON.parse(fromUtf8(body)) as { id: unknown } | { id: unknown }[]
   const calls = Array.isArray(parsed) ? parsed : [parsed]
@@ -100,7 +105,7 @@ export async function startStubReplica(
       random: createPrng(options.address),
       log: silent,
       answer(lent, context) {
-        const body = lent.slice() // a test may answer later
+        const body = lent.slice() // copy it, because a test may respond later
         replica.asked.push({ body: fromUtf8(body), head: context.head })
         return replica.answer(body, context)
       },

@@ -1,5 +1,6 @@
 /**
- * Answers about pending transactions. They join the pools of all masters' clients with the gateway's ledger.
+ * Queries about pending transactions: the next nonce of an account, and the status of a transaction. Both
+ * combine the pools of all masters' execution clients with the gateway's own transaction tracker.
  */
 import type { Hex } from '#lib/bytes.ts'
 import type { Forwarded } from '#gateway/forward/ask-master.ts'
@@ -14,10 +15,15 @@ interface Parts {
   readonly ledger: Ledger
 }
 
-/** The head at which a replica has not found the transaction, and its oldest block. */
+/**
+ * The block range that a replica has searched without finding the transaction: its head and its oldest block.
+ */
 export type Searched = Parameters<typeof atServedHead>[2]
 
-/** The highest `pending` nonce of all clients at the head, and above the waiting transactions that follow it. */
+/**
+ * Returns the highest `pending` nonce of all execution clients at the head, advanced past any consecutive
+ * transactions in the tracker.
+ */
 export async function pendingNonce(
   address: string,
   limits: CallLimits,
@@ -36,8 +42,8 @@ export async function pendingNonce(
 }
 
 /**
- * The result of `drover_transactionStatus` for a transaction in no block of a replica. Undefined if it is not
- * known.
+ * Returns the result of `drover_transactionStatus` for a transaction that no replica has in a block, or
+ * undefined if the status cannot be determined.
  */
 export async function transactionStatus(
   hash: string,

@@ -1,6 +1,7 @@
 /**
- * The transactions that this gateway has accepted: those that wait for a block, and the newest of the others. Number,
- * bytes and age are limited. A private transaction is shown only to the client that sent it.
+ * Tracks the transactions that this gateway has accepted: those that are still pending, and the most recently
+ * replaced or dropped ones. Their count, size and age are bounded. A private transaction is visible only to
+ * the caller that sent it.
  */
 import type { ClientKey } from '#lib/fairness/room.ts'
 import type { Clock } from '#io/clock.ts'
@@ -27,7 +28,7 @@ export interface Waiting extends Accepted {
   readonly raw: string
   readonly sinceMs: number
   sentMs: number
-  /** The error message, if the last broadcast was refused. */
+  /** The error message, if the last broadcast was rejected. */
   refusal: string | undefined
 }
 
@@ -38,7 +39,7 @@ interface Ended extends Accepted {
 
 export class Ledger {
   readonly #clock: Clock
-  /** Both by hash, oldest first. */
+  /** This map and the next are keyed by hash, oldest first. */
   readonly #waiting = new Map<string, Waiting>()
   readonly #ended = new Map<string, Ended>()
   readonly #byPlace = new Map<string, Waiting>()
@@ -52,10 +53,12 @@ export class Ledger {
     return this.#waiting.size
   }
 
-  /** An earlier transaction of the same place is replaced, in either lane. */
+  /**
+   * Adds a transaction. It replaces an earlier one with the same sender and nonce, whether public or private.
+   */
   accept(accepted: Accepted, raw: string): void {
     const { hash, place, lane } = accepted
-    // Any user can resend a public transaction. That must not change its owner, or revive a replaced one.
+    // Any caller can resend a public transaction. That must not change its owner or revive a replaced one.
     const known = this.#waiting.get(hash) ?? this.#ended.get(hash)
     if (known?.lane === 'public' && known.status !== 'dropped' && known.client !== accepted.client) return
     const nowMs = this.#clock.nowMs()
@@ -78,7 +81,7 @@ export class Ledger {
     this.#trim()
   }
 
-  /** An included transaction is forgotten, because replicas know it. */
+  /** Marks a pending transaction as finished. An included one is forgotten, because replicas can serve it. */
   end(hash: string, status: Ended['status'] | 'included', replacedBy?: string): void {
     const one = this.#remove(hash)
     if (one === undefined || status === 'included') return
@@ -97,7 +100,10 @@ export class Ledger {
     return one && isShown(one, client) ? one : undefined
   }
 
-  /** The first nonce from this place on without a waiting transaction. A refused one leaves its nonce free. */
+  /**
+   * Returns the first nonce from `nonce` on that has no pending transaction. A rejected transaction leaves
+   * its nonce free.
+   */
   nextNonce({ from, nonce }: Place, client: ClientKey): number {
     let next = nonce
     for (; Number.isSafeInteger(next); next++) {
@@ -124,7 +130,7 @@ export class Ledger {
       this.end(this.#ofGreediest().hash, 'dropped')
   }
 
-  /** The oldest transaction of the client that takes most of both limits. */
+  /** Returns the oldest transaction of the caller that uses the largest share of the two limits. */
   #ofGreediest(): Waiting {
     const shares = [...Map.groupBy(this.#waiting.values(), ({ client }) => client).values()].map((own) => ({
       oldest: own[0] as Waiting,

@@ -1,4 +1,7 @@
-/** Finds the calls whose answer has the next nonce of an account, which no single client knows. */
+/**
+ * Detects the calls whose result depends on an account's next nonce, which no single execution client can
+ * determine.
+ */
 import { toHex } from '#lib/bytes.ts'
 import type { ToForward } from '#gateway/forward/ask-master.ts'
 import { callObject } from '#rpc/decode/call-object.ts'
@@ -7,11 +10,14 @@ import { RpcFailure } from '#rpc/errors.ts'
 
 export interface NonceWish {
   readonly address: string
-  /** The call with that nonce in it; undefined if the nonce is its whole answer. */
+  /** Returns the call with that nonce filled in. Undefined if the nonce itself is the result. */
   readonly withNonce?: (nonce: string) => ToForward
 }
 
-/** Undefined for other calls, and for those that a client will refuse. */
+/**
+ * Returns the nonce request that a call implies. Returns undefined for other calls, and for those that an
+ * execution client will reject.
+ */
 export function nonceWishOf(call: ToForward): NonceWish | undefined {
   const [first, second] = Array.isArray(call.params) ? (call.params as unknown[]) : []
   try {
@@ -22,7 +28,7 @@ export function nonceWishOf(call: ToForward): NonceWish | undefined {
     if (call.method !== 'eth_fillTransaction') return undefined
     const { from, nonce } = callObject(first, 0)
     if (from === undefined || nonce !== undefined) return undefined
-    // Go takes the last of the keys that differ only in case.
+    // Go's JSON decoder uses the last of several keys that differ only in case.
     const { nonce: _, ...fields } = first as Record<string, unknown>
     return { address: toHex(from), withNonce: (nonce) => ({ ...call, params: [{ ...fields, nonce }] }) }
   } catch (thrown) {

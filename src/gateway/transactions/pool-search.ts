@@ -1,8 +1,8 @@
 /**
- * Decides which lookups of a transaction search the pools of all masters' clients. Pools differ: one client may
- * accept a transaction that another refuses. A transaction that this gateway has accepted is always searched for.
- * Any other hash may have come through another gateway. But users poll many unknown hashes, so these searches have a
- * budget. Over it, one master is asked.
+ * Decides which transaction lookups search the pools of all masters' execution clients. Pools differ, because
+ * one client may accept a transaction that another rejects. A transaction that this gateway has accepted is
+ * always searched for. Any other hash may have come through another gateway, but callers poll many unknown
+ * hashes, so those searches have a budget. Beyond the budget, only one master is queried.
  */
 import type { ClientKey } from '#lib/fairness/room.ts'
 import type { Clock } from '#io/clock.ts'
@@ -13,7 +13,10 @@ import type { Ledger } from './ledger.ts'
 
 const SEARCHES_MAX = gatewayLimits.txPoolSearchesMax.value
 
-/** Call it once for each lookup, because a yes may spend from the budget. */
+/**
+ * Returns whether a lookup should search all pools. Call it once per lookup, because a true result may spend
+ * budget.
+ */
 export type SearchesAllPools = (call: ToForward, client: ClientKey) => boolean
 
 export function createPoolSearch(ledger: Ledger, clock: Clock): SearchesAllPools {

@@ -1,7 +1,8 @@
 /**
- * Sends waiting transactions again as the head moves, each in its own lane, until a served block has the transaction or
- * another one with its nonce. So a client that restarted, was away, or dropped them from a full pool gets them again.
- * Each round looks up all of them. Otherwise mined transactions would fill the ledger and push out waiting ones.
+ * Rebroadcasts pending transactions as the head moves, public ones to masters and private ones to relays,
+ * until a served block includes the transaction or another one with its nonce. So an execution client that
+ * restarted, was down, or evicted them from a full pool receives them again. Each round checks all of them,
+ * because otherwise mined transactions would fill the tracker and displace pending ones.
  */
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
@@ -11,9 +12,9 @@ import type { AnswerItem } from '#rpc/answer.ts'
 import type { Lane, Ledger, Waiting } from './ledger.ts'
 import { messageIn, NONCE_USED, RELAYS_AWAY, type Submit } from './submit.ts'
 
-/** Least time between two rounds. A fast chain has more blocks than that. */
+/** Minimum interval between rounds. A fast chain produces blocks more often than this. */
 const EVERY_MS = 1_000
-/** Relays keep a transaction for several blocks, and limit their callers. */
+/** Relays keep a transaction for several blocks, and rate-limit their callers. */
 const PRIVATE_EVERY_MS = 12_000
 /** Tracked transactions looked up in one request to a replica. */
 const LOOKUPS_MAX = 64
@@ -30,7 +31,7 @@ interface Parts {
   readonly metrics: GatewayMetrics
 }
 
-/** @returns the function to call when the served head has moved */
+/** Creates the rebroadcaster, and returns the function to call whenever the served head moves. */
 export function createRebroadcast(
   parts: Parts,
   spawn: (task: (signal: AbortSignal) => Promise<void>) => void,
@@ -41,7 +42,7 @@ export function createRebroadcast(
   let lastMs = clock.nowMs()
   const round = async (signal: AbortSignal): Promise<void> => {
     const open = await settle(parts, signal).finally(() => (isLooking = false))
-    // Slow clients delay the next sending, but not the next lookup.
+    // Slow execution clients delay the next broadcast, but not the next lookup.
     if (isSending) return
     isSending = true
     await resend(open, parts, signal).finally(() => (isSending = false))
@@ -54,7 +55,11 @@ export function createRebroadcast(
   }
 }
 
-/** Ends the waiting transactions that the served chain has decided. @returns those that are known to wait still */
+/**
+ * Finishes the pending transactions that the served chain has included or replaced.
+ *
+ * @returns those that are confirmed to be still pending
+ */
 async function settle({ ledger, router, clock }: Parts, signal: AbortSignal): Promise<Waiting[]> {
   const waiting = ledger.waiting()
   const asking = { minBlock: 0, repeatable: true, untilMs: clock.nowMs() + ROUND_MS, asker: { signal } }
@@ -81,7 +86,7 @@ async function resend(open: readonly Waiting[], parts: Parts, signal: AbortSigna
     .slice(0, RESENT_MAX)
   for (const one of due) {
     if (signal.aborted) return
-    // Its user or a block may have replaced it during this round.
+    // Its sender or a block may have replaced it during this round.
     if (ledger.find(one.hash, one.client) !== one) continue
     one.sentMs = clock.nowMs()
     parts.metrics.transactionsRebroadcast.add(1)
@@ -90,7 +95,7 @@ async function resend(open: readonly Waiting[], parts: Parts, signal: AbortSigna
     else await Promise.race([sending, clock.sleep(RELAY_PATIENCE_MS)])
   }
 }
-/** A relay that hangs must not hold up the public transactions. */
+/** A hung relay must not delay the public transactions. */
 const RELAY_PATIENCE_MS = 50
 
 async function again(one: Waiting, { lanes, clock }: Parts): Promise<void> {
@@ -99,7 +104,7 @@ async function again(one: Waiting, { lanes, clock }: Parts): Promise<void> {
     one.refusal = messageIn(answer)?.slice(0, REFUSAL_CHARACTERS_MAX)
 }
 
-/** The outcome of each transaction at the served head. Undefined if no replica answers. */
+/** Looks up the outcome of each transaction at the served head. Returns undefined if no replica responds. */
 async function lookUp(due: readonly Waiting[], asking: Asking, router: Router) {
   const senders = [...new Set(due.flatMap(({ place }) => place?.from ?? []))]
   const calls = [
@@ -110,19 +115,19 @@ async function lookUp(due: readonly Waiting[], asking: Asking, router: Router) {
   const routed = await router.ask(body, asking)
   if (routed.kind !== 'answer') return undefined
   const { items } = routed.answer
-  // Only a receipt is so long.
+  // Only a receipt is large enough to be streamed.
   if (items[0]?.kind === 'streamed') items[0].stream.cancel()
   return due.map(({ place, refusal }, i) => {
     if (items[i]?.kind === 'streamed' || resultIn(items[i]) !== undefined) return 'included'
     if (items[i]?.kind === 'retry') return undefined
     const count = place && resultIn(items[due.length + senders.indexOf(place.from)])
-    // If replicas lack the sender's nonce, a client's refusal from the last round decides.
+    // If replicas lack the sender's nonce, use the execution client's rejection from the last round.
     const isUsed = place && count !== undefined ? Number(count) > place.nonce : NONCE_USED.test(refusal ?? '')
     return isUsed ? 'replaced' : undefined
   })
 }
 
-/** Undefined also for `null` and for an error. */
+/** Extracts the result of a response. Returns undefined for `null` and for an error too. */
 function resultIn(item: AnswerItem | undefined): unknown {
   if (item?.kind !== 'answered' && item?.kind !== 'encoded') return undefined
   const text = item.kind === 'answered' ? item.json : fromUtf8(joinParts(item.parts))

@@ -1,6 +1,7 @@
 /**
- * Transactions of users: `send` gives one to all masters and keeps it until a block has it, `sendSync` also waits for that block. The
- * receipt comes from a replica at the served head, so the user's next request sees the block too.
+ * `eth_sendRawTransaction` and its variants. `send` submits a transaction to all masters and tracks it until
+ * a block includes it; `sendSync` also waits for that block. The receipt comes from a replica at the served
+ * head, so the caller's next request sees the block too.
  */
 import { resultOf } from '#rpc/subscriptions/read-block.ts'
 import { utf8 } from '#lib/bytes.ts'
@@ -18,12 +19,12 @@ import type { Lane, Ledger } from './ledger.ts'
 import { placeOf } from './signed.ts'
 import type { Submit } from './submit.ts'
 
-/** geth's defaults. */
+/** geth's default timeout for `eth_sendRawTransactionSync`. */
 const TIMEOUT_MS = 20_000
-/** The part of the request's time that is reserved for its answer. */
+/** The part of the request timeout that is reserved for sending the response. */
 const SPARE_MS = 1_000
 const WAITING_MAX = gatewayLimits.syncSendsMax.value
-/** geth's code. */
+/** geth's error code for a transaction that was not included in time. */
 const NOT_IN_TIME = 4
 
 interface Limits {
@@ -32,11 +33,19 @@ interface Limits {
 }
 
 export interface Send {
-  /** The hash, or the refusal of a client; undefined if no master can be asked. */
+  /**
+   * Submits a transaction and returns its hash, or an execution client's rejection. Returns undefined if no
+   * master is available.
+   */
   send(params: unknown, limits: Limits): Promise<Forwarded | undefined>
-  /** The same through the private relays. `send` does this too for a private user. */
+  /**
+   * Like `send`, but through the private relays. `send` does the same for a caller whose API key is private.
+   */
   sendPrivate(params: unknown, limits: Limits): Promise<Forwarded | undefined>
-  /** The receipt instead of the hash. After the timeout it is an error with the hash as its data. */
+  /**
+   * Like `send`, but waits for the receipt and returns it. On timeout, returns an error with the hash as its
+   * data.
+   */
   sendSync(params: unknown, limits: Limits): Promise<Forwarded | undefined>
 }
 
@@ -63,7 +72,10 @@ export function createSend(parts: {
   const send: Send['send'] = (params, limits) =>
     sendIn(limits.asker.isPrivate ? 'private' : 'public', params, limits)
 
-  /** JSON text of the receipt; undefined if no served block has the transaction in time. */
+  /**
+   * Polls for a receipt and returns its JSON, or undefined if no served block includes the transaction in
+   * time.
+   */
   const receiptOf = async (hash: string, limits: Limits): Promise<string | undefined> => {
     const call = { jsonrpc: '2.0', id: 1, method: 'eth_getTransactionReceipt', params: [hash] }
     const body = utf8(JSON.stringify(call))
@@ -71,7 +83,7 @@ export function createSend(parts: {
       const routed = await router.ask(body, { ...limits, minBlock: 0, repeatable: true })
       const found = routed.kind === 'answer' ? await resultOf(routed.answer) : undefined
       if (found !== undefined && found !== 'null') return found
-      // Wait for the next block, or half a second: after a reorganisation the next one may have the same
+      // Wait for the next block, but at most half a second: after a reorg, the next block may have the same
       // number.
       const next = routed.kind === 'answer' ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
       await router.head(next, limits.asker)
@@ -86,7 +98,10 @@ export function createSend(parts: {
       const wanted = timeoutIn(params)
       if (typeof wanted === 'object') return ownRefusal(wanted)
       if (!waiting.admits(asker.client))
-        return ownRefusal({ code: CODE.limit, message: 'too many wait for their transactions, try again' })
+        return ownRefusal({
+          code: CODE.limit,
+          message: 'too many requests are waiting for transaction receipts, try again',
+        })
       waiting.enter(asker.client)
       try {
         const answer = await send((params as unknown[]).slice(0, 1), { untilMs, asker })
@@ -105,7 +120,7 @@ export function createSend(parts: {
   }
 }
 
-/** The second parameter in milliseconds, or what is wrong with the parameters. */
+/** Parses the timeout parameter in milliseconds, or returns the error for invalid parameters. */
 function timeoutIn(params: unknown): number | RpcError {
   try {
     const [, timeoutMs] = readParams(

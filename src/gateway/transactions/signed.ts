@@ -1,4 +1,4 @@
-/** What the gateway reads of a raw transaction. Execution clients judge whether it is valid. */
+/** Extracts the hash, sender and nonce of a raw transaction. Validation is left to the execution clients. */
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
@@ -9,18 +9,24 @@ import { Fault } from '#lib/fault.ts'
 const BLOB_TYPE = 3
 const RLP_LIMITS = { bytesMax: 8 * 1024 * 1024, itemsMax: 16_384 }
 
-/** A block can have only one transaction of each place. */
+/** A sender and a nonce. The chain can include only one transaction for each such pair. */
 export interface Place {
   readonly from: Hex
   readonly nonce: number
 }
 
-/** @param params of `eth_sendRawTransaction`; undefined is returned if they hold no bytes */
+/**
+ * Computes the transaction hash from the parameters of `eth_sendRawTransaction`, or returns undefined if they
+ * contain no bytes.
+ */
 export function transactionHash(params: unknown): Hex | undefined {
   return reading(params, (bytes) => toHex(keccak256(bytes)))
 }
 
-/** Undefined also for a type that this release does not know. */
+/**
+ * Recovers the sender and the nonce. Returns undefined if the transaction cannot be decoded, as for a type
+ * that this release does not support.
+ */
 export function placeOf(params: unknown): Place | undefined {
   return reading(params, (bytes) => {
     const transaction = decodeTransaction(bytes)
@@ -40,7 +46,10 @@ function reading<T>(params: unknown, read: (canonical: Uint8Array) => T): T | un
   }
 }
 
-/** A transaction with blobs travels as the first item of a list, and its hash leaves out the rest (EIP-4844). */
+/**
+ * Strips the sidecar from a blob transaction. Its network form is a list whose first item is the transaction,
+ * and the hash covers only that item (EIP-4844).
+ */
 function withoutSidecar(bytes: Uint8Array): Uint8Array {
   const inner = bytes[0] === BLOB_TYPE ? decodeRlp(bytes.subarray(1), RLP_LIMITS)[0] : undefined
   return Array.isArray(inner) ? concatBytes(bytes.subarray(0, 1), encodeRlp(inner)) : bytes

@@ -1,7 +1,7 @@
 /**
- * Gives a raw transaction to the client of every master that is alive, because any of them may build the next
- * block. The answer is that of the clients at the head. A client that lags accepts nonces that are used
- * already, so its acceptance counts only if no client at the head answers.
+ * Broadcasts a raw transaction to the execution client of every live master, because any of them may build
+ * the next block. The clients at the head determine the response. A lagging client accepts nonces that are
+ * already used, so its acceptance counts only if no client at the head responds.
  */
 import type { Clock } from '#io/clock.ts'
 import type { Asker } from '#link/requests.ts'
@@ -13,14 +13,14 @@ import { CODE } from '#rpc/errors.ts'
 import { placeOf, transactionHash } from './signed.ts'
 
 const ALREADY_KNOWN = /^already known|already imported|AlreadyKnown/i
-/** The only final refusal: a block has this transaction, or another one with its nonce. */
+/** The only final rejection: a block includes this transaction, or another one with its nonce. */
 export const NONCE_USED = /nonce too low/i
-/** Refusals that describe one client's pool or settings, and say little about the transaction. */
+/** Rejections that reflect one execution client's pool or settings rather than the transaction itself. */
 const OF_ONE_POOL =
   /txpool is full|^transaction underpriced|below minimum|limit (exceeded|reached)|configured cap|not supported/i
 export const RELAYS_AWAY = ownRefusal({
   code: CODE.limit,
-  message: 'no private relay has answered, try again',
+  message: 'no private relay responded, try again',
 })
 const UNSIGNED = ownRefusal({ code: CODE.invalidParams, message: 'not a signed transaction' })
 const NO_RELAY = ownRefusal({
@@ -28,7 +28,10 @@ const NO_RELAY = ownRefusal({
   message: 'this gateway has no private relay: the transaction was not sent',
 })
 
-/** Undefined if no master can be asked, or if its fate is unknown. A transaction that was known before is a success. */
+/**
+ * Submits a transaction. Resolves to undefined if no master is available or the outcome is unknown. An
+ * already known transaction counts as accepted.
+ */
 export type Submit = (
   params: unknown,
   untilMs: number,
@@ -47,12 +50,12 @@ export function createSubmit({
     const [first] = leading
     const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
     const body = bodyOf('eth_sendRawTransaction', params)
-    for (const { member } of links) explain?.(`sent to the client of ${member.name}`)
+    for (const { member } of links) explain?.(`sent to the execution client of ${member.name}`)
     const answers = links.map((): Forwarded | undefined => undefined)
     const changed = new Set<() => void>()
     let open = links.length
     let leadingOpen = leading.length
-    // Not the user's signal: every master gets the transaction even if the user goes away.
+    // Use a fresh signal, so that every master receives the transaction even if the caller disconnects.
     const asker: Asker = { signal: new AbortController().signal, client }
     for (const [i, link] of links.entries())
       void askMaster(link, body, { untilMs, asker, clock }).then((answer) => {
@@ -62,15 +65,17 @@ export function createSubmit({
         for (const look of changed) look()
       })
 
-    /** The answer of the clients at the head: an acceptance if there is one. */
+    /** Returns the best response of the execution clients at the head: an acceptance if there is one. */
     const ofLeading = (): Forwarded | undefined => best(answers.slice(0, leading.length))
-    // Reads of `pending` go to the first master: a user who has the hash finds the transaction counted there.
+    // Reads of `pending` go to the first master, so wait for it: a caller that has the hash must find the
+    // transaction counted there.
     await until(() => open === 0 || (first !== undefined && answers[0]?.kind === 'result'), {
       changed,
       clock,
       timeMs: FORWARD_HEDGE_MS,
     })
-    // A refusal waits for the other clients at the head: a user who hears it must not find the transaction in a block.
+    // A rejection waits for the other clients at the head: a caller that receives it must not find the
+    // transaction in a block later.
     const isDecided = (): boolean => {
       const said = ofLeading()
       if (said === undefined) return open === 0 || best(answers)?.kind === 'result'
@@ -78,13 +83,17 @@ export function createSubmit({
     }
     await until(isDecided, { changed, clock, timeMs: Math.max(0, untilMs - clock.nowMs()) })
     const said = ofLeading() ?? best(answers)
-    // A client at the head whose answer is lost may have taken it. Who hears a refusal may sign another one.
+    // A client at the head whose response was lost may have accepted it, and a caller that receives a
+    // rejection may sign another transaction.
     const isOpen = answers.slice(0, leading.length).includes(undefined)
     return isOpen && said?.kind === 'error' && !NONCE_USED.test(said.json) ? undefined : said
   }
 }
 
-/** Gives a raw transaction to all relays, and never to a master's client. The first acceptance is the answer. */
+/**
+ * Returns a `Submit` that sends a raw transaction to all private relays and never to a master. The first
+ * acceptance is the response.
+ */
 export function createPrivateSubmit(relays: readonly Endpoint[]): Submit {
   return async (params, untilMs, { client, explain } = {}) => {
     if (relays.length === 0) return NO_RELAY
@@ -107,7 +116,7 @@ export function createPrivateSubmit(relays: readonly Endpoint[]): Submit {
   }
 }
 
-/** An acceptance, or else the refusal that tells the user most. */
+/** Returns an acceptance if there is one, otherwise the most informative rejection. */
 function best(answers: readonly (Forwarded | undefined)[]): Forwarded | undefined {
   const rank = (answer: Forwarded): number => {
     const message = messageIn(answer)
@@ -117,12 +126,12 @@ function best(answers: readonly (Forwarded | undefined)[]): Forwarded | undefine
   return answers.filter((answer) => answer !== undefined).sort((a, b) => rank(a) - rank(b))[0]
 }
 
-/** Undefined for an acceptance. */
+/** Returns the error message of a rejection, or undefined for an acceptance. */
 export function messageIn({ kind, json }: Forwarded): string | undefined {
   return kind === 'error' ? String(JSON.parse(json).message) : undefined
 }
 
-/** Resolves when `isSo` is true or the time is over. It checks `isSo` at each change. */
+/** Resolves when `isDone` returns true or the time is up. It is re-evaluated on every change. */
 async function until(
   isSo: () => boolean,
   parts: { readonly changed: Set<() => void>; readonly clock: Clock; readonly timeMs: number },

@@ -22,7 +22,7 @@ function signed(nonce: number, value = 1n): Promise<string> {
   return wallet.sign({ to: wallet.address, value })
 }
 
-/** A client that accepts each transaction and loses it at once. */
+/** An execution client that accepts each transaction and drops it at once. */
 function forgetful(got: unknown[], pendingNonce = '0x0'): Server {
   return (method, [raw]) => {
     if (method === 'eth_sendRawTransaction') return got.push(raw) ? { result: hashOf(raw) } : undefined
@@ -52,7 +52,7 @@ async function rig(masters: Server[], relay: Server[] = []) {
   }
 }
 
-test('the pending nonce is the highest of all pools, and counts waiting transactions up to the first gap', async () => {
+test('the pending nonce is the highest of all pools, and counts tracked transactions up to the first gap', async () => {
   await using stage = await rig([forgetful([], '0x1'), forgetful([], '0x3')])
   assert.equal(await stage.nonce(), '0x3')
   for (const nonce of [3, 4, 6]) await stage.call('eth_sendRawTransaction', [await signed(nonce)])
@@ -64,7 +64,7 @@ test('the pending nonce is the highest of all pools, and counts waiting transact
   assert.equal(await stage.nonce(), '0x3', 'a transaction that all clients refuse leaves its nonce free')
 })
 
-test('a refusal is not final while another client at the head may have taken the transaction', async () => {
+test('a rejection is not final while another execution client at the head may have accepted the transaction', async () => {
   for (const [refusal, heard] of [
     ['txpool is full', /try again/],
     ['nonce too low', /nonce too low/],
@@ -74,7 +74,7 @@ test('a refusal is not final while another client at the head may have taken the
   }
 })
 
-test('a transaction is sent again until it is replaced, by its sender or by a block', async () => {
+test('a transaction is rebroadcast until its sender or a block replaces it', async () => {
   const got: unknown[] = []
   await using stage = await rig([forgetful(got)])
   const [first, second] = [await signed(0), await signed(0, 2n)]
@@ -93,7 +93,7 @@ test('a transaction is sent again until it is replaced, by its sender or by a bl
   assert.deepEqual(got, [first, second, second])
 })
 
-test('of several refusals the user gets the one about the transaction, and without a client no status is made up', async () => {
+test('the most informative of several rejections is returned, and no status is invented without an execution client', async () => {
   await using stage = await rig([refusing('txpool is full'), refusing('insufficient funds')])
   const raw = await signed(0)
   assert.equal(await stage.call('eth_sendRawTransaction', [raw]), 'insufficient funds')
@@ -101,7 +101,7 @@ test('of several refusals the user gets the one about the transaction, and witho
   assert.match(await stage.status(raw), /try again/)
 })
 
-/** A client whose pool takes all transactions, or none. */
+/** An execution client whose pool accepts all transactions, or none. */
 function pool(takes: 'all' | 'none'): Server {
   const raws = new Map<unknown, unknown>()
   return (method, [param]) => {
@@ -114,7 +114,7 @@ function pool(takes: 'all' | 'none'): Server {
   }
 }
 
-test("a transaction that only one master's client has accepted is found, also if it came through another gateway", async () => {
+test('a lookup finds a transaction that is in only one pool, even if it came through another gateway', async () => {
   for (const masters of [
     [pool('none'), pool('all')],
     [pool('all'), pool('none')],
@@ -131,7 +131,7 @@ test("a transaction that only one master's client has accepted is found, also if
   }
 })
 
-test('a flood of unknown hashes goes to one master, and hides no transaction that this gateway has accepted', async () => {
+test('a flood of unknown hashes goes to one master, and does not hide transactions that this gateway accepted', async () => {
   await using stage = await rig([pool('none'), pool('all')])
   const searchesMax = gatewayLimits.txPoolSearchesMax.value
   const raw = await signed(0)
@@ -150,7 +150,7 @@ test('a flood of unknown hashes goes to one master, and hides no transaction tha
   assert.equal(askedCount() - later, 2, 'the next second has a new budget')
 })
 
-test('a client that hangs delays a lookup only if no other client has the transaction, and only briefly', async () => {
+test('a hung execution client delays a lookup only briefly, and only if no other one has the transaction', async () => {
   const working = pool('all')
   await using stage = await rig([() => new Promise(() => {}), working])
   const raw = await signed(0)
@@ -164,7 +164,7 @@ test('a client that hangs delays a lookup only if no other client has the transa
 
 const lacking: Server = () => ({ error: { code: -32601, message: 'the method does not exist' } })
 
-test('a client that lacks the method does not cut short the search in a slower pool', async () => {
+test('an execution client that lacks the method does not end the search of a slower pool', async () => {
   const working = pool('all')
   const slow: Server = (...call) => stage.clock.sleep(600).then(() => working(...call))
   await using stage: Awaited<ReturnType<typeof rig>> = await rig([lacking, slow])
@@ -173,7 +173,7 @@ test('a client that lacks the method does not cut short the search in a slower p
   assert.equal(await stage.call('eth_getRawTransactionByHash', [hashOf(raw)]), raw)
 })
 
-test('a transaction is not absent if one client lacks the method and the other is away', async () => {
+test('a transaction is not reported as absent if one execution client lacks the method and the other is down', async () => {
   await using stage = await rig([lacking, () => undefined])
   const lookUp = rpc('eth_getRawTransactionByHash', [hashOf('0x')])
   const { json } = await stage.post(Array(gatewayLimits.txPoolSearchesMax.value + 1).fill(lookUp))
@@ -183,13 +183,13 @@ test('a transaction is not absent if one client lacks the method and the other i
   assert.match(await stage.call(lookUp.method, [hashOf('0x')]), /try again/, 'also if it is not asked')
 })
 
-test('without a client no lookup says that a transaction does not exist', async () => {
+test('no lookup reports a transaction as absent without an execution client', async () => {
   await using stage = await rig([() => undefined, () => undefined])
   for (const method of ['eth_getTransactionByHash', 'eth_getRawTransactionByHash', 'debug_getRawTransaction'])
     assert.match(await stage.call(method, [hashOf('0x')]), /try again/)
 })
 
-test('a private transaction reaches relays only, also later, and only its sender learns of it', async () => {
+test('a private transaction is sent and resent only to relays, and is visible only to its sender', async () => {
   const [atMaster, atRelay]: [unknown[], unknown[]] = [[], []]
   await using stage = await rig([forgetful(atMaster)], [() => undefined, forgetful(atRelay)])
   const raw = await signed(0)
@@ -206,7 +206,7 @@ test('a private transaction reaches relays only, also later, and only its sender
   )
 })
 
-test('without a working relay a private transaction is refused, and not sent in public', async () => {
+test('a private transaction is rejected, not sent publicly, if no relay works', async () => {
   for (const relays of [[], [() => undefined]]) {
     await using stage = await rig([forgetful([])], relays)
     assert.match(await stage.call('drover_sendPrivateRawTransaction', [await signed(0)]), /no private relay/)
@@ -214,7 +214,7 @@ test('without a working relay a private transaction is refused, and not sent in 
   }
 })
 
-test('the headers name the masters that got a transaction, and none for one that was not sent', async () => {
+test('the response headers list the masters that received a transaction, and none if it was not sent', async () => {
   await using stage = await rig([forgetful([])])
   const headersOf = async (method: string) => {
     const { headers } = await stage.post(rpc(method, [await signed(0)]), {
@@ -222,26 +222,29 @@ test('the headers name the masters that got a transaction, and none for one that
     })
     return [headers['x-drover-forwarded'], headers['x-drover-explain']]
   }
-  assert.deepEqual(await headersOf('eth_sendRawTransaction'), ['1', 'sent to the client of master at m0:1'])
+  assert.deepEqual(await headersOf('eth_sendRawTransaction'), [
+    '1',
+    'sent to the execution client of master at m0:1',
+  ])
   assert.deepEqual(await headersOf('drover_sendPrivateRawTransaction'), [
     undefined,
     'answered by the gateway',
   ])
 })
 
-test('the hash of a transaction with blobs leaves out its sidecar', () => {
+test('transactionHash excludes the sidecar of a blob transaction', () => {
   const sidecar = encodeRlp([decodeRlp(fromHex('0xc20102')), [new Uint8Array(64)], [], []])
   assert.equal(transactionHash([`0x03${toHex(sidecar).slice(2)}`]), hashOf('0x03c20102'))
 })
 
-test('a quick refusal does not hide a slow acceptance', async () => {
+test('a fast rejection does not mask a slow acceptance', async () => {
   const slow: Server = (_, [raw]) => stage.clock.sleep(400).then(() => ({ result: hashOf(raw) }))
   await using stage = await rig([slow, refusing('txpool is full')])
   const raw = await signed(0)
   assert.equal(await stage.call('eth_sendRawTransaction', [raw]), hashOf(raw))
 })
 
-test('a public transaction replaces a private one, and a stranger can neither take it over nor push it out', () => {
+test('a public transaction replaces a private one, and another caller can neither take it over nor evict it', () => {
   const ledger = new Ledger(createVirtualClock())
   const place = { from: wallet.address, nonce: 0 }
   ledger.accept({ hash: 'swap', place, lane: 'private', client: 1 }, '0x')
@@ -253,7 +256,7 @@ test('a public transaction replaces a private one, and a stranger can neither ta
   assert.deepEqual([ledger.find('cancel', 1)?.status, ledger.count], ['pending', 1_024])
 })
 
-test('a public transaction does not name the private one that replaced it', () => {
+test('the status of a public transaction does not reveal the private one that replaced it', () => {
   const ledger = new Ledger(createVirtualClock())
   const place = { from: wallet.address, nonce: 0 }
   ledger.accept({ hash: 'open', place, lane: 'public', client: 1 }, '0x')
@@ -263,7 +266,7 @@ test('a public transaction does not name the private one that replaced it', () =
   assert.equal(shown.replacedBy, undefined)
 })
 
-test('a receipt that is long enough to come as a stream ends the wait for it', async () => {
+test('a receipt that is large enough to be streamed ends the wait for it', async () => {
   const receipt = { logs: 'x'.repeat(2 * WHOLE_BYTES_MAX) }
   await using stage = await openStage({
     replicas: [{ says: () => ({ result: receipt }) }],
@@ -273,7 +276,7 @@ test('a receipt that is long enough to come as a stream ends the wait for it', a
   assert.equal(json.result?.logs.length, receipt.logs.length)
 })
 
-test('a master learns which user a read, a search or a transaction comes from', async () => {
+test('a master receives the identity of the caller with each read, search and transaction', async () => {
   await using stage = await rig([forgetful([])])
   await stage.post(rpc('txpool_status'))
   await stage.nonce()
@@ -281,7 +284,7 @@ test('a master learns which user a read, a search or a transaction comes from', 
   assert.deepEqual(stage.masters[0]?.users, new Set([clientKey('192.0.2.1')]))
 })
 
-test('one move of the head ends all mined transactions, also while a client is slow to take the others again', async () => {
+test('one head move finishes all mined transactions, even while rebroadcasting the others is slow', async () => {
   const raws = Array.from({ length: 200 }, (_, i) => toHex(Uint8Array.of(1, i)))
   const mined = new Set<unknown>(raws.slice(100).map(hashOf))
   await using stage = await openStage({
@@ -300,7 +303,7 @@ test('one move of the head ends all mined transactions, also while a client is s
   await stage.clock.advance(100)
 })
 
-test('a transaction that its sender replaces during a round is not sent again in that round', async () => {
+test('a transaction that its sender replaces during a round is not rebroadcast in that round', async () => {
   const got: unknown[] = []
   const client = forgetful(got)
   await using stage = await rig([client])
@@ -317,7 +320,7 @@ test('a transaction that its sender replaces during a round is not sent again in
   assert.deepEqual(got, [first, second, first, replacement])
 })
 
-test('over the limit of ended transactions the oldest is forgotten', () => {
+test('TransactionTracker evicts the oldest finished transaction over its limit', () => {
   const ledger = new Ledger(createVirtualClock())
   const place = { from: wallet.address, nonce: 0 }
   for (let i = 0; i < ENDED_MAX + 2; i++)
@@ -325,7 +328,7 @@ test('over the limit of ended transactions the oldest is forgotten', () => {
   assert.deepEqual([ledger.find('0', 1)?.status, ledger.find('1', 1)?.status], [undefined, 'replaced'])
 })
 
-test('a transaction that has waited too long is dropped and leaves its nonce free', async () => {
+test('TransactionTracker drops an expired transaction and frees its nonce', async () => {
   const clock = createVirtualClock()
   const ledger = new Ledger(clock)
   const place = { from: wallet.address, nonce: 0 }
@@ -337,7 +340,7 @@ test('a transaction that has waited too long is dropped and leaves its nonce fre
   assert.deepEqual([ledger.find('old', 1)?.status, ledger.nextNonce(place, 1)], ['dropped', 0])
 })
 
-test('each way to learn the next nonce counts a private transaction', async () => {
+test('every method that returns the next nonce counts a private transaction', async () => {
   const client: Server = (method, params) =>
     method === 'eth_fillTransaction' ? { result: params[0] } : forgetful([])(method, params)
   await using stage = await rig([client], [forgetful([])])
@@ -354,7 +357,7 @@ test('each way to learn the next nonce counts a private transaction', async () =
     assert.deepEqual(await filled(unchanged), unchanged)
 })
 
-test('without a client or a relay, the user is told to try again', async () => {
+test('sending fails with a retryable error if no execution client or relay is available', async () => {
   await using stage = await rig([() => undefined], [() => undefined])
   for (const call of [
     rpc('eth_getTransactionCount', [wallet.address, 'pending']),
@@ -366,7 +369,7 @@ test('without a client or a relay, the user is told to try again', async () => {
   }
 })
 
-test('a client that still indexes its transactions leaves a lookup to the others', async () => {
+test('a lookup skips an execution client that is still indexing transactions', async () => {
   const indexing = refusing('transaction indexing is in progress')
   const lookUp = async (masters: Server[]) => {
     await using stage = await rig(masters)

@@ -1,4 +1,7 @@
-/** Transactions of users, from their sending to their block (docs/transactions.md). */
+/**
+ * Transaction handling in the gateway, from submission to inclusion (docs/transactions.md). Wires together
+ * sending, tracking, rebroadcast and the queries about pending transactions.
+ */
 import type { Clock } from '#io/clock.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { CallLimits, Endpoint } from '#gateway/forward/endpoint.ts'
@@ -35,7 +38,7 @@ export function startTransactions(
     status: (hash: string, searched: Searched, limits: CallLimits) =>
       transactionStatus(hash, { ...limits, searched }, all),
     searchesAllPools: createPoolSearch(ledger, parts.clock),
-    headMoved: createRebroadcast(all, (task) => scope.spawn('send transactions again', task)),
+    headMoved: createRebroadcast(all, (task) => scope.spawn('rebroadcast transactions', task)),
     waitingCount: () => ledger.count,
   }
 }

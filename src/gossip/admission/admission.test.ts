@@ -9,7 +9,7 @@ const create = () =>
     { unit: () => 0.5 },
   )
 
-test('scans take no slot of a sync, and a slot lasts from its last renewal', () => {
+test('Admission keeps scan and sync slots separate, and a slot expires after its last renewal', () => {
   const host = create()
   assert.deepEqual(
     [host.admit('scan', 'a', 0), host.admit('scan', 'b', 0), host.admit('sync', 'b', 0)],
@@ -21,7 +21,7 @@ test('scans take no slot of a sync, and a slot lasts from its last renewal', () 
   )
 })
 
-test('a scan is narrow, and the next one waits with jitter', () => {
+test('Admission limits the peers of a scan and delays the next scan with jitter', () => {
   const node = create()
   assert.deepEqual(
     [0, 1_249, 1_250].map((nowMs) => node.scan(['a', 'b', 'c', 'd'], nowMs).join('')),
@@ -29,7 +29,7 @@ test('a scan is narrow, and the next one waits with jitter', () => {
   )
 })
 
-test('results of a scan are used again, but not peers with a recent sync in either direction', () => {
+test('Admission reuses scan results, but skips peers with a recent sync in either direction', () => {
   const node = create()
   for (const peer of ['a', 'b', 'c']) node.found(peer)
   node.admit('sync', 'a', 0)

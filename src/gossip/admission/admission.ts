@@ -1,35 +1,39 @@
 /**
- * Admission control for work in which one node may ask many. A *scan* asks several peers whether they are
- * there, and is cheap. A *sync* takes data from one of them, and is expensive.
+ * Admission control for work in which one node may contact many peers. A *scan* checks which of several peers
+ * are available, and is cheap. A *sync* fetches data from one of them, and is expensive.
  *
- * If both share slots, scans fill them as the network grows. Refused nodes then scan again, and syncs stop
- * for all (docs/gossip.md has the plot). So scans have slots of their own, are rare and narrow, and their
- * results are reused.
+ * If both share the same slots, scans fill them as the network grows. Rejected nodes then scan again, and
+ * syncs stop everywhere (see the plot in docs/gossip.md). Scans therefore have their own slots, are limited
+ * in rate and fan-out, and their results are reused.
  */
 import type { Prng } from '#lib/prng.ts'
 import { type SlotOptions, Slots } from './slots.ts'
 
-/** Peers that cool down at once. A further one is not held back. */
+/** Maximum number of peers in cooldown. Further peers get no cooldown. */
 const COOLING_MAX = 1_024
 
 export interface AdmissionOptions {
   readonly syncs: SlotOptions
-  /** `shared` is for the simulation of the collapse. */
+  /** `shared` makes scans use the sync slots. It exists only to simulate the congestion collapse. */
   readonly scans: SlotOptions | 'shared'
-  /** The least time between two scans of this node. Up to half as much is added as jitter. */
+  /** Minimum interval between this node's scans. Up to 50 % is added as jitter. */
   readonly scanEveryMs: number
   readonly scanPeersMax: number
-  /** After a sync in either direction, or an attempt, this node does not ask that peer for so long. */
+  /** How long this node avoids a peer after a sync or an attempted sync in either direction. */
   readonly cooldownMs: number
 }
 
+/**
+ * Limits the scans and syncs that a node serves, and schedules its own. `P` identifies a peer. It does no
+ * I/O.
+ */
 export class Admission<P> {
   readonly #options: AdmissionOptions
   readonly #random: Pick<Prng, 'unit'>
   readonly #syncs: Slots<P>
   readonly #scans: Slots<P>
   readonly #cooling: Slots<P>
-  /** The peers that answered the last scan. */
+  /** The peers that responded to the last scan. */
   #found: P[] = []
   #nextScanMs = Number.NEGATIVE_INFINITY
 
@@ -41,7 +45,10 @@ export class Admission<P> {
     this.#cooling = new Slots({ count: COOLING_MAX, holdMs: options.cooldownMs })
   }
 
-  /** The host's side. False means busy. A peer that asks again renews its slot. */
+  /**
+   * Admits an incoming scan or sync, or returns false if all slots are taken. A repeated request renews the
+   * peer's slot.
+   */
   admit(work: 'scan' | 'sync', peer: P, nowMs: number): boolean {
     if (work === 'scan') return this.#scans.take(peer, nowMs)
     if (!this.#syncs.take(peer, nowMs)) return false
@@ -49,12 +56,14 @@ export class Admission<P> {
     return true
   }
 
-  /** The peer's sync is over. */
+  /** Releases the peer's sync slot. */
   release(peer: P): void {
     this.#syncs.release(peer)
   }
 
-  /** The peers to scan now; none if the next scan is not due yet. Report those that answer with `found`. */
+  /**
+   * Returns the peers to scan now, or none if no scan is due. Report each peer that responds with `found`.
+   */
   scan(known: readonly P[], nowMs: number): P[] {
     if (nowMs < this.#nextScanMs || known.length === 0) return []
     const { scanEveryMs, scanPeersMax } = this.#options
@@ -69,7 +78,7 @@ export class Admission<P> {
     if (this.#found.length < this.#options.scanPeersMax) this.#found.push(peer)
   }
 
-  /** The next peer to ask for a sync; undefined if all found peers are cooling down. */
+  /** Returns the next peer to sync from, or undefined if all peers from the last scan are in cooldown. */
   next(nowMs: number): P | undefined {
     const peer = this.#found.find((one) => !this.#cooling.has(one, nowMs))
     if (peer === undefined) return undefined

@@ -1,19 +1,23 @@
-/** A fixed number of places that peers hold for a time. A peer that vanishes frees its place when the time is over. */
+/**
+ * A fixed pool of slots that peers lease for a limited time, so a peer that disappears cannot hold one
+ * forever.
+ */
 export interface SlotOptions {
   readonly count: number
   readonly holdMs: number
 }
 
+/** Leases up to `count` slots, one per peer. A lease expires `holdMs` after it was last renewed. */
 export class Slots<P> {
   readonly #options: SlotOptions
-  /** The place that ends first stands first. */
+  /** The expiry time of each lease, earliest first. */
   readonly #untilMs = new Map<P, number>()
 
   constructor(options: SlotOptions) {
     this.#options = options
   }
 
-  /** Takes a place or renews it. False if all are held by others. */
+  /** Acquires or renews the peer's slot. Returns false if other peers hold all slots. */
   take(peer: P, nowMs: number): boolean {
     this.#untilMs.delete(peer)
     for (const [holder, untilMs] of this.#untilMs) {

@@ -48,7 +48,7 @@ export const memberRecordSchema = v.object({
   /** Masters only. The address never contains credentials. */
   feed: v.optional(v.object({ address: text(1_024), chainId: integer() })),
   /** Set by a master whose execution client is a dev node, which can change state without a block. */
-  isForDevelopment: v.optional(v.boolean()),
+  isDevNode: v.optional(v.boolean()),
   /** keccak-256 of the genesis file that it serves. */
   genesis: v.optional(hashSchema),
   /** Replicas only: it has the full state from before the feed, or is syncing it from an execution client. */
@@ -80,7 +80,7 @@ const trend = v.object({ methods: ranking, contracts: ranking, sketch: text(SKET
 
 /** A fact's version is its owner's uptime in milliseconds when it published the fact. */
 const fact = <T>(value: Schema<T>) => v.optional(v.object({ version: integer(), value }))
-export const TOPICS = ['card', 'pulse', 'votes', 'trend'] as const
+export const TOPICS = ['record', 'report', 'votes', 'trend'] as const
 
 /** Some facts of one member. `upMs` is the sender's estimate of its current uptime, so clocks need not agree. */
 export const entrySchema = v.object({

@@ -58,7 +58,7 @@ const request = v.variant('kind', [
 const RESULTS = {
   scan: v.object({}),
   copy: v.object(stateFields),
-  /** An empty piece ends the file. */
+  /** An empty piece marks the end of the file. */
   genesis: v.object({ piece: text(PIECE_CHARACTERS_MAX, /^/) }),
   stateSlot: v.object({}),
   pulse: healthReportSchema,

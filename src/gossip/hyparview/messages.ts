@@ -1,6 +1,9 @@
-/** The events and effects of HyParView. A message is an effect of its sender and an event of its receiver. */
+/**
+ * The events, effects and options of the HyParView state machine. A message is an effect at its sender and an
+ * event at its receiver.
+ */
 
-/** Peers, each with the cycles since some node saw it alive. Both lists have the same length. */
+/** A sample of peers. `ages[i]` is the number of cycles since some node last saw `peers[i]` alive. */
 export interface Sample<P> {
   readonly peers: readonly P[]
   readonly ages: readonly number[]
@@ -17,26 +20,28 @@ export type PeerMessage<P> = { readonly from: P; readonly to: P } & (
 export type PeerEvent<P> =
   | PeerMessage<P>
   | { readonly kind: 'contactFound' | 'peerLost'; readonly peer: P }
-  /** `cycle`: time to shuffle and to fill the active set. `probe`: time for keep-alives. */
+  /** Timers. `cycle` shuffles and refills the active set, and `probe` sends keep-alives. */
   | { readonly kind: 'cycle' | 'probe' }
 
 export type PeerEffect<P> =
   | PeerMessage<P>
   | { readonly kind: 'neighbourUp' | 'neighbourDown'; readonly peer: P }
-  /** The node may be cut off. The driver answers with `contactFound`. */
+  /** The node may be isolated. The driver responds with `contactFound`. */
   | { readonly kind: 'findContact' }
 
 export interface PeerOptions {
   readonly activeMax: number
   readonly passiveMax: number
-  /** ARWL: hops of a join's walk, and of a shuffle's. */
+  /** Active random walk length (ARWL): the number of hops of a join or a shuffle. */
   readonly activeWalk: number
-  /** PRWL: with this many hops left, a walk leaves the joiner in a passive set. */
+  /**
+   * Passive random walk length (PRWL): a join with this many hops left adds the joiner to the passive set.
+   */
   readonly passiveWalk: number
-  /** ka and kp: entries of each set in a shuffle. */
+  /** ka and kp in the paper: how many entries of each set a shuffle carries. */
   readonly shuffleActive: number
   readonly shufflePassive: number
-  /** Not in the paper: an older passive entry is dropped, not passed on. */
+  /** Not in the paper: passive entries older than this are dropped instead of forwarded. */
   readonly ageCyclesMax: number
 }
 

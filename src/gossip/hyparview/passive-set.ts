@@ -1,15 +1,18 @@
-/** The spare peers of one node. Entries age, because in a small overlay no newcomer ever pushes a dead one out. */
+/**
+ * HyParView's passive set: the backup peers of one node. Entries expire with age, because in a small overlay
+ * no new peer would ever displace a dead one.
+ */
 import type { Prng } from '#lib/prng.ts'
 import type { PeerOptions } from './messages.ts'
 
 export class PassiveSet<P> {
   readonly peers: P[] = []
-  /** For each peer, the cycle of this node in which it was seen alive. */
+  /** For each peer, the local cycle in which it was last seen alive. */
   readonly #seen: number[] = []
   readonly #options: PeerOptions
   readonly #random: Pick<Prng, 'unit'>
   #cycle = 0
-  /** This many entries at the front went out in the last sample. They make room first. */
+  /** The number of leading entries that were sent in the last sample. They are evicted first. */
   #sent = 0
 
   constructor(options: PeerOptions, random: Pick<Prng, 'unit'>) {
@@ -39,7 +42,10 @@ export class PassiveSet<P> {
     this.#seen.pop()
   }
 
-  /** Appends up to `count` random entries to both lists. Drops the entries that it finds too old. */
+  /**
+   * Appends up to `count` random entries to `peers` and `ages`, and drops the expired entries that it
+   * encounters.
+   */
   sample(count: number, peers: P[], ages: number[]): void {
     let taken = 0
     while (taken < count && taken < this.peers.length) {

@@ -1,10 +1,12 @@
 /**
- * HyParView (Leitão, Pereira and Rodrigues, DSN 2007, section 4): a node keeps links to a few neighbours, its active
- * set, and the addresses of some more peers, its passive set. Random walks place a joiner, shuffles mix the passive
- * sets, and a passive peer replaces a lost neighbour.
+ * HyParView membership (Leitão, Pereira and Rodrigues, DSN 2007, section 4).
  *
- * The sets share no peer, and neither holds the node itself. At rest all links are symmetric, whatever was lost or
- * reordered before: a keep-alive from a node that is no neighbour is answered with `disconnect`.
+ * A node keeps links to a few neighbours (the active set) and the addresses of more peers (the passive set).
+ * Random walks insert a joining node, shuffles mix the passive sets, and a passive peer replaces a lost
+ * neighbour.
+ *
+ * The two sets are disjoint, and neither contains the node itself. Links eventually become symmetric despite
+ * lost or reordered messages, because a node responds to a keep-alive from a non-neighbour with `disconnect`.
  */
 import type { Prng } from '#lib/prng.ts'
 import type { PeerEffect, PeerEvent, PeerMessage, PeerOptions, Sample } from './messages.ts'
@@ -13,17 +15,20 @@ import { PassiveSet } from './passive-set.ts'
 type Effects<P> = Pick<PeerEffect<P>[], 'push'>
 type Message<P, K> = PeerMessage<P> & { readonly kind: K }
 
-/** `P` names a peer, and is compared with `===`. */
+/**
+ * Runs HyParView for one node, as a state machine without I/O. `P` identifies a peer and is compared with
+ * `===`.
+ */
 export class PeerSets<P> {
   readonly #self: P
   readonly #options: PeerOptions
   readonly #random: Pick<Prng, 'unit'>
   readonly #active: P[] = []
   readonly #passive: PassiveSet<P>
-  /** The peer that was asked to become a neighbour, and those to ask after it. */
+  /** The peer with a pending neighbour request, and the candidates to try after it. */
   #asked: P | undefined
   #candidates: P[] = []
-  /** In this cycle. */
+  /** True if keep-alives have been sent in this cycle. */
   #hasProbed = false
 
   constructor(self: P, options: PeerOptions, random: Pick<Prng, 'unit'>) {
@@ -40,7 +45,9 @@ export class PeerSets<P> {
     return this.#passive.peers
   }
 
-  /** Appends to `effects`, so that a world of many nodes needs no list for each step. */
+  /**
+   * Handles one event. It appends to `effects`, so a simulation of many nodes allocates no array per step.
+   */
   step(event: PeerEvent<P>, effects: Effects<P>): void {
     switch (event.kind) {
       case 'shuffle':
@@ -92,8 +99,8 @@ export class PeerSets<P> {
   #onDisconnect(peer: P, effects: Effects<P>): void {
     if (!this.#unlink(peer, effects)) return
     this.#remember(peer, 0)
-    // Each join evicts about five nodes. If all of them asked every peer, a join would cost a hundred connections.
-    // As in the paper, a node that still has most of its links waits for its next cycle.
+    // Each join evicts about five nodes. If each of them contacted every passive peer, a join would cost a
+    // hundred connections. As in the paper, a node that still has most of its links waits for its next cycle.
     if (this.#isLonely()) this.#search(effects)
     else if (this.#asked === undefined && this.#hasFew()) this.#search(effects, 1)
   }
@@ -110,10 +117,10 @@ export class PeerSets<P> {
     const from = this.#self
     this.#passive.age()
     this.#hasProbed = false
-    this.#asked = undefined // its answer is lost
+    this.#asked = undefined // treat its response as lost
     if (!this.#isFull()) this.#search(effects)
     if (active.length === 0) return
-    // Not in the paper: a few nodes that have only each other are an island too.
+    // Not in the paper: a few nodes that are linked only to each other are also partitioned from the rest.
     if (this.#hasFew()) effects.push({ kind: 'findContact' })
     const peers = [from]
     const ages = [0]
@@ -167,7 +174,10 @@ export class PeerSets<P> {
     else if (this.#active.length === 0) effects.push({ kind: 'findContact' })
   }
 
-  /** Not in the paper: the active set may be full of dead nodes, so a node that turns a peer away tests its links. */
+  /**
+   * Not in the paper: the active set may be full of dead nodes, so a node that rejects a peer also probes its
+   * links.
+   */
   #reject(peer: P, effects: Effects<P>): void {
     this.#send('reject', peer, effects)
     if (!this.#hasProbed) this.#probe(effects)
@@ -178,7 +188,10 @@ export class PeerSets<P> {
     for (const peer of this.#active) this.#send('keepAlive', peer, effects)
   }
 
-  /** `accept` leaves before `neighbourUp`, so the peer knows the link before anything else arrives on it. */
+  /**
+   * Emits `accept` before `neighbourUp`, so the peer learns of the link before any other message arrives on
+   * it.
+   */
   #accept(peer: P, effects: Effects<P>): void {
     this.#send('accept', peer, effects)
     this.#link(peer, effects)
@@ -210,7 +223,7 @@ export class PeerSets<P> {
     if (this.#isStranger(peer)) this.#passive.add(peer, age)
   }
 
-  /** A random neighbour other than these two. */
+  /** Picks a random neighbour other than `sender` and `origin`. */
   #nextHop(sender: P, origin: P): P | undefined {
     const active = this.#active
     if (active.length <= 2) return active.find((peer) => peer !== sender && peer !== origin)

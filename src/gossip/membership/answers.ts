@@ -1,8 +1,11 @@
-/** What the answers to a query say. A member that did not answer may be dead or slow, and the errors cover both. */
+/**
+ * Aggregates the responses to a gossip query. A member that did not respond may be dead or just slow, and the
+ * error bounds cover both cases.
+ */
 import type { Offer, Pulse } from '#gossip/codec/facts.ts'
 import type { Known } from './health.ts'
 
-/** The fresh pulse of each member that answered in time, by its address. */
+/** The current health report of each member that responded in time, by address. */
 export type Answers = ReadonlyMap<string, Pulse>
 
 export interface Bounded {
@@ -11,8 +14,10 @@ export interface Bounded {
 }
 
 /**
- * `value` is of the members that answered. `error` is how far it moves if the others count with their last pulse.
- * Undefined if no member answered with this number.
+ * Computes the count, sum, minimum and maximum of one field of the health reports.
+ *
+ * `value` covers the members that responded. `error` is how far it would move if the others were included
+ * with their last known report. Returns undefined if no response has the field.
  */
 export function aggregate(
   members: readonly Known[],
@@ -21,7 +26,7 @@ export function aggregate(
 ): Record<'count' | 'sum' | 'min' | 'max', Bounded> | undefined {
   const sure = members.flatMap(({ owner }) => answers.get(owner)?.[of] ?? [])
   if (sure.length === 0) return undefined
-  const unsure = silentIn(members, answers).flatMap(({ facts }) => facts.pulse?.value[of] ?? [])
+  const unsure = silentIn(members, answers).flatMap(({ facts }) => facts.report?.value[of] ?? [])
   const bounded = (fold: (values: number[]) => number): Bounded => ({
     value: fold(sure),
     error: Math.abs(fold([...sure, ...unsure]) - fold(sure)),
@@ -34,13 +39,13 @@ export function aggregate(
   }
 }
 
-/** A block above this one, in this generation or in any. */
+/** Selects blocks above a number, in one generation or in any. */
 interface Wanted {
   readonly above: number
   readonly generation?: number | undefined
 }
 
-/** The members that have answered and give such a snapshot, each with the newest one. */
+/** Lists the members that responded and serve a matching snapshot, each with its latest such snapshot. */
 export function snapshotHolders(
   members: readonly Known[],
   answers: Answers,
@@ -54,7 +59,7 @@ export function snapshotHolders(
   })
 }
 
-/** The replicas that hold the whole state at such a block. */
+/** Lists the replicas that have the full state at a matching block. */
 export function holders(members: readonly Known[], answers: Answers, wanted: Wanted): Known[] {
   return members.filter(({ owner, card }) => {
     const { head = -1, generation } = answers.get(owner) ?? {}
@@ -62,6 +67,7 @@ export function holders(members: readonly Known[], answers: Answers, wanted: Wan
   })
 }
 
+/** Lists the members that have neither left nor responded. */
 export function silentIn(members: readonly Known[], answers: Answers): Known[] {
   return members.filter(({ owner, health }) => health !== 'left' && !answers.has(owner))
 }

@@ -1,4 +1,7 @@
-/** Counts distinct names over many members with HyperLogLog (Flajolet and others, 2007). A register is one digit of base 36. */
+/**
+ * Counts distinct names across members with HyperLogLog (Flajolet et al., 2007). Each register is encoded as
+ * one base-36 digit.
+ */
 import { createPrng } from '#lib/prng.ts'
 import { SKETCH_REGISTERS as REGISTERS } from '#gossip/codec/facts.ts'
 
@@ -16,7 +19,10 @@ export function sketchOf(names: Iterable<string>): string {
   return ranks.map((rank) => rank.toString(36)).join('')
 }
 
-/** The size of the union. It is within `error` of `value` in more than 99 of 100 cases. */
+/**
+ * Estimates the size of the union of the sketches. The true size is within `error` of `value` with a
+ * probability above 99 %.
+ */
 export function distinctIn(sketches: readonly string[]): { readonly value: number; readonly error: number } {
   const ranks = Array.from({ length: REGISTERS }, (_, at) =>
     Math.max(0, ...sketches.map((sketch) => Number.parseInt(sketch[at] ?? '0', 36))),

@@ -1,6 +1,8 @@
 /**
- * Decides which members are alive, from the table alone. A member fails if enough distinct members could not
- * reach it, or if nothing was heard of it for long. No verdict lasts: a later sign of life voids the votes.
+ * Derives the health of each member from the membership table.
+ *
+ * A member is failing if enough distinct members have voted that they cannot reach it, or if it has published
+ * nothing for too long. The result is never final: a newer fact from the member voids the votes.
  */
 import { gossipLimits } from '#gossip/limits.ts'
 import type { Row } from './table.ts'
@@ -8,11 +10,10 @@ import type { Row } from './table.ts'
 /** By the time the votes against a dead member expire, its silence alone marks it as failing. */
 export const VOTE_WINDOW_MS = gossipLimits.memberTimeoutMs.value
 /**
- * A sign of life voids a vote only if it is this much newer. A member that fails again and again thus stays
- * out.
+ * A fact voids a vote only if it is at least this much newer, so a flapping member stays marked as failing.
  */
 const AVOID_MS = 3_000
-/** One liar evicts no member, however small the cluster is. */
+/** A single faulty reporter cannot mark a member as failing, however small the cluster is. */
 export const VOTES_MIN = 2
 
 export interface Known extends Row {
@@ -20,7 +21,10 @@ export interface Known extends Row {
   readonly reporters: ReadonlySet<string>
 }
 
-/** In the order of their names. A member that has started again at another address is listed once. */
+/**
+ * Returns all members with their health, sorted by name. A member that has restarted at another address is
+ * listed once.
+ */
 export function judge(rows: ReadonlyMap<string, Row>, votesWanted: number, nowMs: number): Known[] {
   const all = [...rows.values()].sort((a, b) => a.bornMs - b.bornMs)
   const isSilent = ({ heardMs }: Row): boolean => nowMs - heardMs > VOTE_WINDOW_MS
@@ -30,7 +34,7 @@ export function judge(rows: ReadonlyMap<string, Row>, votesWanted: number, nowMs
   const youngest = new Map(all.map((row) => [placeOf(row), row]))
   const isReplaced = (row: Row): boolean => {
     const { owner, bornMs, card } = youngest.get(placeOf(row)) ?? row
-    // An accidental second process leaves at once, and says nothing about the first one.
+    // An accidental second process leaves immediately, and must not replace the first one.
     return owner !== row.owner && row.heardMs < bornMs && !(card.hasLeft && card.isStarting)
   }
   return all
@@ -44,8 +48,8 @@ export function judge(rows: ReadonlyMap<string, Row>, votesWanted: number, nowMs
 }
 
 /**
- * Another replica or master with the name of this one. A killed predecessor counts as alive for a while, so the twin
- * must have given a sign of life since this member's start.
+ * Finds another replica or master with this member's name. A killed predecessor still counts as alive for a
+ * while, so a duplicate must have published a fact since this member started.
  */
 export function twinOf(own: Row, alive: readonly Known[]): Known | undefined {
   const { role, name } = own.card
@@ -67,7 +71,10 @@ function reportersIn(rows: ReadonlyMap<string, Row>, nowMs: number): Map<string,
   return reporters
 }
 
-/** Without the link: a pod keeps its name, and gets a new address at each start. */
+/**
+ * Identifies a member across restarts. The address is excluded, because a pod keeps its name but gets a new
+ * address at each start.
+ */
 function placeOf({ card }: Row): string {
   return `${card.role} ${card.name}`
 }

@@ -1,4 +1,7 @@
-/** All that one member knows: the table with its own row, the settings, and its cluster. */
+/**
+ * One member's view of the cluster: the membership table including its own row, the soft settings, and the
+ * cluster name.
+ */
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import { type Card, type Entry, type Facts, type Setting, type Topic, TOPICS } from '#gossip/codec/facts.ts'
@@ -6,11 +9,11 @@ import { judge, type Known } from './health.ts'
 import { Settings } from './settings.ts'
 import { type Row, silenceOf, Table } from './table.ts'
 
-/** Verdicts change with time and with pulses too, but that is not urgent. */
+/** How long assessed health is cached. Time and health reports also change it, but not urgently. */
 const JUDGED_FOR_MS = 1_000
-/** Addresses of forgotten members that are still called now and then. */
+/** How many addresses of forgotten members are kept and dialled occasionally. */
 const LOST_MAX = 16
-/** No later change could replace a setting from the far future. */
+/** Settings stamped further ahead than this are ignored, because no later change could override them. */
 const STAMP_AHEAD_MAX_MS = 365 * 86_400_000
 const REFUSAL_LOGGED_EVERY_MS = 60_000
 
@@ -25,8 +28,8 @@ export class Knowledge {
   #incarnation: number
   #version = 0
   /**
-   * Members that were not alive at the last verdict, the longest silent last. A full table is not judged
-   * again for each newcomer.
+   * Eviction candidates: the members that were not alive at the last assessment, least recently seen last.
+   * The list is cached so that a full table is not reassessed for each new member.
    */
   #gone: Row[] = []
   #lost: readonly string[] = []
@@ -40,10 +43,10 @@ export class Knowledge {
     this.#cluster = card.cluster
     this.#bornMs = clock.nowMs()
     this.#incarnation = Math.floor(clock.wallMs())
-    this.tell('card', card)
+    this.tell('record', card)
   }
 
-  /** Its own, or else that of the first card that names one. */
+  /** The configured cluster name, or else the first one found in another member's record. */
   get cluster(): string | undefined {
     return this.#cluster
   }
@@ -54,7 +57,7 @@ export class Knowledge {
     return Math.floor(this.#clock.nowMs() - this.#bornMs)
   }
 
-  /** The same list until something may have changed. */
+  /** Returns all members with their health. The same array is returned until something may have changed. */
   members(): readonly Known[] {
     const atMs = this.#clock.nowMs()
     if (this.#judged !== undefined && atMs - this.#judged.atMs < JUDGED_FOR_MS) return this.#judged.members
@@ -71,13 +74,15 @@ export class Knowledge {
     return this.members().filter((one) => one.health === health && one.owner !== this.self)
   }
 
-  /** Changes a fact of this member. Returns it for a broadcast. */
+  /** Updates one of this member's facts, and returns the entry to broadcast. */
   tell<T extends Topic>(topic: T, value: NonNullable<Facts[T]>['value']): Entry {
     this.#version = Math.max(this.#version + 1, this.upMs())
     return this.#keep({ [topic]: { version: this.#version, value } })
   }
 
-  /** True if neighbours should hear of it soon. */
+  /**
+   * Merges entries and settings from a peer. Returns true if the changes should reach the neighbours soon.
+   */
   learn({
     entries = [],
     settings = [],
@@ -88,13 +93,16 @@ export class Knowledge {
     const changed = settings.filter(
       (setting) => setting.stamp < this.#clock.wallMs() + STAMP_AHEAD_MAX_MS && this.settings.merge(setting),
     )
-    for (const { name, value } of changed) this.#log.info('a soft setting has changed', { name, value })
+    for (const { name, value } of changed) this.#log.info('soft setting changed', { name, value })
     const isUrgent = entries.filter((entry) => this.#learnEntry(entry)).length + changed.length > 0
     if (isUrgent) this.#judged = undefined
     return isUrgent
   }
 
-  /** Call it only while news arrives. A member that is cut off would forget live members. */
+  /**
+   * Forgets members that have been silent for too long. Call it only while updates arrive, or an isolated
+   * member would forget live members.
+   */
   forgetSilent(): void {
     const beforeMs = this.#clock.nowMs() - this.#forgetMs()
     for (const { owner, heardMs, card } of this.table.rows.values()) {
@@ -104,7 +112,10 @@ export class Knowledge {
     }
   }
 
-  /** Addresses of earlier members that may still run, behind a long partition for example. */
+  /**
+   * Returns the addresses of forgotten members that may still be running, for example behind a long
+   * partition.
+   */
   lost(): string[] {
     return this.#lost.filter((address) => !this.table.rows.has(address))
   }
@@ -115,24 +126,24 @@ export class Knowledge {
 
   #learnEntry(entry: Entry): boolean {
     if (entry.owner === this.self) return this.#outlive(entry)
-    // A peer that forgets later must not bring a forgotten member back.
+    // A peer that has not forgotten this member yet must not reintroduce it.
     if (!this.table.rows.has(entry.owner) && silenceOf(entry) > this.#forgetMs()) return false
-    const cluster = entry.facts.card?.value.cluster
+    const cluster = entry.facts.record?.value.cluster
     if (cluster !== undefined && cluster !== (this.#cluster ??= cluster))
       return this.#refuse(entry, {
         code: 'door/cluster',
-        why: `it belongs to the cluster ${cluster}, this member to ${this.#cluster}`,
+        why: `it belongs to cluster ${cluster}, but this member belongs to ${this.#cluster}`,
       })
     let merged = this.table.merge(entry, this.#clock.nowMs())
     if (merged === 'full' && this.#makeRoom(entry)) merged = this.table.merge(entry, this.#clock.nowMs())
     if (merged !== 'full') return merged === 'urgent'
     return this.#refuse(entry, {
       code: 'member/full',
-      why: `${this.table.rows.size} members have told ${this.table.bytes} bytes: split the cluster`,
+      why: `the membership table is full (${this.table.rows.size} members, ${this.table.bytes} bytes): split the cluster`,
     })
   }
 
-  /** Forgets a member that is not alive, for one that was heard later. */
+  /** Evicts a member that is not alive, if the new entry's owner was seen more recently. */
   #makeRoom(entry: Entry): boolean {
     const gone = this.#gone.at(-1)
     if (gone === undefined || gone.heardMs >= this.#clock.nowMs() - silenceOf(entry)) return false
@@ -142,8 +153,8 @@ export class Knowledge {
   }
 
   /**
-   * Refutes facts that this incarnation has not published. An earlier one whose clock was ahead leaves such
-   * facts.
+   * Refutes facts about this member that it has not published, by raising its incarnation. An earlier
+   * incarnation whose clock was ahead leaves such facts behind.
    */
   #outlive({ incarnation, facts }: Entry): boolean {
     const isAhead = TOPICS.some(
@@ -165,7 +176,7 @@ export class Knowledge {
   #refuse({ owner }: Entry, { code, why }: Record<'code' | 'why', string>): false {
     if (this.#clock.nowMs() - this.#refusedMs < REFUSAL_LOGGED_EVERY_MS) return false
     this.#refusedMs = this.#clock.nowMs()
-    this.#log.error('the facts of a member are refused', { code, member: owner, why })
+    this.#log.error('rejected gossip entry from member', { code, member: owner, why })
     return false
   }
 

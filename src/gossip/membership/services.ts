@@ -1,4 +1,7 @@
-/** Where this member finds what it needs, read from the cards of the others. */
+/**
+ * Service discovery: finds replicas, masters, state and snapshot servers, and the feed in the records of
+ * other members.
+ */
 import type { Members } from '#link/directory.ts'
 import { isLocal } from '#io/net/transport.ts'
 import type { Known } from './health.ts'
@@ -9,8 +12,10 @@ import { namesIn } from './settings.ts'
 const SNAPSHOT_PEERS_MAX = 8
 
 /**
- * Failing members stay listed until they are forgotten. A gateway's own link knows better and sooner whether a member
- * answers, and a wrong vote must not take a working replica from users (docs/decisions/0021).
+ * Returns the link addresses of the replicas and masters that a gateway should connect to.
+ *
+ * Failing members stay listed until they are forgotten. A gateway's own link detects a failure sooner and
+ * more reliably, and a wrong vote must not take a working replica out of service (docs/decisions/0021).
  */
 export function directoryIn(knowledge: Knowledge): Members {
   const withRole = (role: string): Known[] => knowledge.members().filter(({ card }) => card.role === role)
@@ -20,14 +25,15 @@ export function directoryIn(knowledge: Knowledge): Members {
       knowledge,
     )
   const master = present('master')
-  // Calls wait for a master that restarts only while one is listed.
+  // Calls wait for a restarting master only while one is listed, so keep those that left if there is no
+  // other.
   return {
     replica: present('replica'),
     master: master.length > 0 ? master : linksOf(withRole('master'), knowledge),
   }
 }
 
-/** Names of the known replicas that the directory leaves out. They may still need the feed. */
+/** Returns the names of known replicas that the directory omits. They may still need the feed. */
 export function unlistedReplicas(knowledge: Knowledge): string[] {
   const listed = new Set<string | undefined>(directoryIn(knowledge).replica)
   return knowledge
@@ -36,11 +42,12 @@ export function unlistedReplicas(knowledge: Knowledge): string[] {
 }
 
 /**
- * The replicas that give state: live ones first, then those with a copy, the whole ones, and those with less load. One
- * that has left may come back.
+ * Lists the other replicas that can serve state, best first: alive before others, then those without a
+ * snapshot, then those with the full state, then by lowest load. Members that have left are included, because
+ * they may return.
  */
 export function stateGivers(knowledge: Knowledge): Known[] {
-  const load = ({ facts }: Known): number => facts.pulse?.value.load ?? 0
+  const load = ({ facts }: Known): number => facts.report?.value.load ?? 0
   const rank = ({ health, card }: Known): number =>
     (health === 'alive' ? 0 : 4) + (card.snapshots ? 2 : 0) + (card.state === 'whole' ? 0 : 1)
   const { link } = knowledge.own.card
@@ -51,8 +58,11 @@ export function stateGivers(knowledge: Knowledge): Known[] {
 }
 
 /**
- * The links of the live members that give a snapshot: those that serve no users first, then those with the newer one.
- * Each member begins among equals at another place, so that new replicas spread. No generation is left out.
+ * Returns the link addresses of live members that serve a snapshot, best first: members that serve no users,
+ * then those with a newer snapshot.
+ *
+ * Each member breaks ties from a different starting point, which spreads new replicas over the servers. Every
+ * generation is represented.
  */
 export function snapshotGivers(knowledge: Knowledge): string[] {
   const { self, own } = knowledge
@@ -78,9 +88,11 @@ export function snapshotGivers(knowledge: Knowledge): string[] {
 }
 
 /**
- * The feed and the genesis that masters name. A live master's word comes first.
- * @param own the feed that the store has read. It stays while a master names it, also beside a new
- * generation.
+ * Returns the feed address, chain id and genesis hash that the masters announce, or undefined if no master is
+ * known. Live masters take precedence.
+ *
+ * @param own the feed that the store has been reading. It is kept while a live master announces it, even if a
+ *   new generation exists.
  */
 export function chainIn(
   knowledge: Knowledge,
@@ -107,7 +119,10 @@ export function chainIn(
   }
 }
 
-/** Without those that the setting `avoid` names, unless no member that serves would be left. */
+/**
+ * Returns the members' link addresses that are reachable from this machine. Members in the `avoid` setting
+ * are omitted, unless no serving member would remain.
+ */
 export function linksOf(members: readonly Known[], { self, settings }: Knowledge): string[] {
   const avoided = namesIn(settings.get('avoid'))
   const reached = members.filter(
@@ -123,11 +138,15 @@ export function linksOf(members: readonly Known[], { self, settings }: Knowledge
   ]
 }
 
+/** Returns the host of a `host:port` address, or `127.0.0.1` for a Unix socket. */
 export function hostOf(address: string): string {
   return address.startsWith('unix:') ? '127.0.0.1' : address.slice(0, address.lastIndexOf(':'))
 }
 
-/** A local address means something on its owner's machine only. */
+/**
+ * Returns true if `self` can reach an address that `owner` announced. A local address is valid only on its
+ * owner's machine.
+ */
 function reaches(self: string, owner: string, address: string): boolean {
   const firstBroker = /^kafka:\/\/([^,/]+)/.exec(address)?.[1]
   return !isLocal(firstBroker ?? address) || isLocal(owner) || hostOf(owner) === hostOf(self)

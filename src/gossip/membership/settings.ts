@@ -1,14 +1,17 @@
-/** Soft settings: any member may change one, and the last change wins. They last as long as any member runs. */
+/**
+ * Soft settings: cluster-wide values in last-writer-wins registers. Any member may change one. They are not
+ * persisted, and last as long as any member is running.
+ */
 import { Fault } from '#lib/fault.ts'
 import type { Setting } from '#gossip/codec/facts.ts'
 import { VOTES_MIN } from './health.ts'
 
 const SETTINGS = {
-  /** Distinct reporters that make a member fail. */
+  /** The number of distinct failure votes that mark a member as failing. */
   votes: { usual: '3', range: [VOTES_MIN, 16] },
-  /** The silence after which a member is forgotten. */
+  /** How long a member may be silent before it is forgotten. */
   'forget-seconds': { usual: '900', range: [60, 604_800] },
-  /** Comma-separated names of members that the directory leaves out. */
+  /** Comma-separated names of members that the directory omits. */
   avoid: { usual: '', range: undefined },
 } as const
 
@@ -29,7 +32,11 @@ export class Settings {
     return [...this.#changed.values()]
   }
 
-  /** A change that wins over all that are known here, whatever their clocks said. @throws Fault member/setting */
+  /**
+   * Validates a change and stamps it so that it overrides all changes known here, regardless of clock skew.
+   *
+   * @throws Fault member/setting
+   */
   draft(name: string, value: string, wallMs: number): Setting {
     const why = whyWrong(name, value)
     if (why !== undefined) throw new Fault('member/setting', why)
@@ -37,7 +44,10 @@ export class Settings {
     return { name, value, stamp: Math.min(stamp, Number.MAX_SAFE_INTEGER) }
   }
 
-  /** True if it is news. A setting of a later release is passed over. */
+  /**
+   * Merges a change, and returns true if it is newer. Unknown or invalid settings, such as those of a later
+   * release, are ignored.
+   */
   merge(setting: Setting): boolean {
     const { name, value, stamp } = setting
     const before = this.#changed.get(name)
@@ -49,16 +59,16 @@ export class Settings {
   }
 }
 
-/** The names in a value of `avoid`. */
+/** Splits the value of the `avoid` setting into member names. */
 export function namesIn(list: string): string[] {
   return list.split(',').flatMap((name) => name.trim() || [])
 }
 
 function whyWrong(name: string, value: string): string | undefined {
   if (!Object.hasOwn(SETTINGS, name))
-    return `there is no setting "${name}", only ${Object.keys(SETTINGS).join(', ')}`
+    return `unknown setting "${name}": expected one of ${Object.keys(SETTINGS).join(', ')}`
   const { range } = SETTINGS[name as Name]
   if (range === undefined || (/^\d+$/.test(value) && Number(value) >= range[0] && Number(value) <= range[1]))
     return undefined
-  return `${name} is a whole number from ${range[0]} to ${range[1]}, not "${value}"`
+  return `${name} must be an integer from ${range[0]} to ${range[1]}, got "${value}"`
 }

@@ -3,9 +3,9 @@ import test from 'node:test'
 import { entrySchema, parseGossip } from '#gossip/codec/facts.ts'
 import { Table } from './table.ts'
 
-test('a forgotten member gives its bytes back', () => {
+test('Table.forget releases the bytes of the member', () => {
   const table = new Table()
-  const facts = { card: { version: 1, value: { name: 'r1', role: 'replica' } } }
+  const facts = { record: { version: 1, value: { name: 'r1', role: 'replica' } } }
   table.merge(parseGossip(entrySchema, { owner: '10.0.0.1:1', incarnation: 1, upMs: 1, facts }), 1)
   assert.notEqual(table.bytes, 0)
   table.forget('10.0.0.1:1')

@@ -1,6 +1,8 @@
 /**
- * The facts of all members, as one member knows them. Only its owner changes a fact, so the newest version wins, and two
- * tables that exchange what their version vectors lack become equal. A new incarnation replaces all facts of the old one.
+ * The membership table: one member's copy of the facts of all members.
+ *
+ * Only its owner changes a fact, so the highest version wins. Two tables converge when each sends the facts
+ * that the other's version vector lacks. A new incarnation replaces all facts of the previous one.
  */
 import { utf8 } from '#lib/bytes.ts'
 import { gossipLimits } from '#gossip/limits.ts'
@@ -14,7 +16,7 @@ export interface Row {
   readonly incarnation: number
   readonly card: Card
   readonly facts: Facts
-  /** By this process's clock: the start of the owner, and the moment of its newest fact. */
+  /** When the owner started and when it published its latest fact, both by the local clock. */
   readonly bornMs: number
   readonly heardMs: number
   readonly votes: readonly DatedVote[]
@@ -22,10 +24,10 @@ export interface Row {
 }
 
 type Vote = NonNullable<Facts['votes']>['value'][number]
-/** `votedMs` is by this process's clock. */
+/** `votedMs` is by the local clock. */
 type DatedVote = Vote & { readonly votedMs: number }
 
-/** `urgent`: a card or votes changed. */
+/** The outcome of a merge. `urgent` means that a member record or failure votes have changed. */
 export type Merged = 'urgent' | 'new' | 'old' | 'full'
 
 export class Table {
@@ -39,14 +41,17 @@ export class Table {
     return this.#bytes
   }
 
-  /** Facts without a card are not taken; the next exchange brings both. The own entry is taken beyond the limits. */
+  /**
+   * Merges the newer facts of an entry. Facts of a member without a record are ignored until the next
+   * exchange delivers both. This member's own entry is exempt from the size limits.
+   */
   merge({ owner, incarnation, upMs, facts: told }: Entry, nowMs: number, whose?: 'own'): Merged {
     const before = this.#rows.get(owner)
     if (before !== undefined && incarnation < before.incarnation) return 'old'
     const kept = before?.incarnation === incarnation ? before.facts : {}
     const fresh = newer(told, versionsOf(kept))
     const facts = { ...kept, ...fresh }
-    if (fresh === undefined || facts.card === undefined) return 'old'
+    if (fresh === undefined || facts.record === undefined) return 'old'
     const bytes = utf8(JSON.stringify(facts)).length
     const allBytes = this.#bytes + bytes - (before?.bytes ?? 0)
     const hasNoPlace = before === undefined && this.#rows.size >= gossipLimits.membersMax.value
@@ -57,10 +62,10 @@ export class Table {
     const votes = (facts.votes?.value ?? []).map((vote) =>
       dated(vote, Math.min(bornMs + vote.atMs, heardMs), earlier),
     )
-    const card = facts.card.value
+    const card = facts.record.value
     this.#rows.set(owner, { owner, incarnation, card, facts, bornMs, heardMs, votes, bytes })
     this.#bytes = allBytes
-    return fresh.card === undefined && fresh.votes === undefined ? 'new' : 'urgent'
+    return fresh.record === undefined && fresh.votes === undefined ? 'new' : 'urgent'
   }
 
   forget(owner: string): void {
@@ -72,7 +77,10 @@ export class Table {
     return [...this.#rows.keys()].map((owner) => [owner, this.#versions(owner)])
   }
 
-  /** The facts that a table with this vector lacks, of all members or of those that the vector names. */
+  /**
+   * Returns the facts that a table with this version vector lacks, for all members or only for those in the
+   * vector.
+   */
   lackedBy(vector: Vector, of: 'all' | 'named', nowMs: number): Entry[] {
     const theirs = new Map(vector)
     return [...(of === 'all' ? this.#rows : theirs).keys()].flatMap((owner) => {
@@ -85,7 +93,7 @@ export class Table {
     })
   }
 
-  /** This table's versions of the members about which the vector's table knows more. */
+  /** Returns this table's versions of the members for which `vector` has newer facts. */
   wantedFrom(vector: Vector): Vector {
     return vector.flatMap(([owner, theirs]) => {
       const ours = this.#versions(owner)
@@ -101,14 +109,14 @@ export class Table {
   }
 }
 
-/** Milliseconds since the newest of these facts was told. */
+/** Returns the milliseconds since the owner published the latest of these facts. */
 export function silenceOf({ upMs, facts }: Pick<Entry, 'upMs' | 'facts'>): number {
   return Math.max(0, upMs - Math.max(...versionsOf(facts)))
 }
 
 /**
- * An entry that was long on its way makes all its facts look younger. A vote keeps the earliest time that was
- * reckoned for it, or such an entry would move it past the sign of life that has voided it.
+ * Dates a vote by the local clock. A delayed entry makes all its facts look more recent, so a vote keeps the
+ * earliest time estimated for it. Otherwise such an entry could move the vote past the fact that voided it.
  */
 function dated(vote: Vote, reckonedMs: number, earlier: readonly DatedVote[]): DatedVote {
   const same = earlier.find(({ against, atMs }) => against === vote.against && atMs === vote.atMs)

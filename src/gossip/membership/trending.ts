@@ -1,15 +1,25 @@
-/** The methods and contracts that users ask for most. Each gateway counts its own, and every member adds up all counts. */
+/**
+ * Tracks the most requested methods and contracts across the cluster. Each gateway publishes its own top
+ * counts, and every member sums them.
+ */
 import { type Ranking, TOP_MAX, type Trend } from '#gossip/codec/facts.ts'
 import { distinctIn, sketchOf } from './distinct.ts'
 import type { Known } from './health.ts'
 
-/** The true count is from `count` to `count + error`: a member reports only its highest counts. */
+/**
+ * The true count lies between `count` and `count + error`, because each member reports only its highest
+ * counts.
+ */
 export interface Ranked {
   readonly name: string
   readonly count: number
   readonly error: number
 }
 
+/**
+ * Summarizes one gateway's request counts: the top methods, the top contracts, and a sketch of the distinct
+ * contracts.
+ */
 export function trendOf({
   methods,
   contracts,

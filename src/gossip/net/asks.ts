@@ -1,11 +1,17 @@
-/** Requests to one peer each, which wait for a result, a refusal, the loss of the peer or a timeout. */
+/**
+ * Request/response over gossip connections. A request goes to one peer, and ends with a result, a rejection,
+ * the loss of the peer or a timeout.
+ */
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import { PROBE_TIMEOUT_MS } from '#gossip/limits.ts'
 import { type Frame, type FrameOf, parseResult, type Request, type Result } from '#gossip/codec/frames.ts'
 
 export type Send = (peer: string, frame: Frame) => void
-/** @throws Fault member/refused, member/malformed, net/lost, net/timeout */
+/**
+ * Sends a request and resolves with its result. @throws Fault member/rejected, member/malformed, net/lost,
+ * net/timeout
+ */
 export type Ask = <R extends Request>(peer: string, request: R) => Promise<Result<R['kind']>>
 
 export function createAsks(send: Send, clock: Clock) {
@@ -17,7 +23,7 @@ export function createAsks(send: Send, clock: Clock) {
     const id = ++lastId
     const asked = { peer, ...Promise.withResolvers<unknown>() }
     const timer = clock.after(timeFor(request), () =>
-      asked.reject(new Fault('net/timeout', `${peer} did not answer in time`)),
+      asked.reject(new Fault('net/timeout', `request to ${peer} timed out`)),
     )
     waiting.set(id, asked)
     send(peer, { kind: 'ask', id, request })
@@ -35,7 +41,7 @@ export function createAsks(send: Send, clock: Clock) {
       const asked = waiting.get(frame.id)
       if (asked?.peer !== peer) return
       if (frame.kind === 'result') asked.resolve(frame.result)
-      else asked.reject(new Fault('member/refused', `${peer} says: ${frame.why}`))
+      else asked.reject(new Fault('member/refused', `${peer} rejected the request: ${frame.why}`))
     },
     lost(peer: string, cause: unknown): void {
       for (const asked of waiting.values())
@@ -43,13 +49,16 @@ export function createAsks(send: Send, clock: Clock) {
           asked.reject(new Fault('net/lost', `${peer} is not connected: ${messageOf(cause)}`))
     },
     close(): void {
-      closed = new Fault('net/lost', 'this member has left')
+      closed = new Fault('net/lost', 'this member has left the gossip network')
       for (const asked of waiting.values()) asked.reject(closed)
     },
   }
 }
 
-/** For `catch`: a peer that fails is an outcome, and anything else is a bug. */
+/**
+ * Swallows a Fault in a `catch`, because a failing peer is expected. Any other error is a bug and is
+ * rethrown.
+ */
 export function noAnswer(thrown: unknown): undefined {
   if (!(thrown instanceof Fault)) throw thrown
 }

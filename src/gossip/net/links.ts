@@ -1,7 +1,9 @@
 /**
- * The connections of a member, by the address of the peer. A frame for a peer without a connection dials one. The end
- * that dialled closes a connection that is idle, so only those to neighbours stay. If two peers dial each other at once,
- * both send on the same connection, and the other one falls idle.
+ * A member's connection pool, keyed by peer address.
+ *
+ * Sending to a peer without a connection dials one. The dialling side closes idle connections, so only those
+ * to neighbours stay open. If two peers dial each other simultaneously, both send on the same connection, and
+ * the other one times out as idle.
  */
 import { greetHost, type GreetParts } from '#net/handshake.ts'
 import type { Own } from '#net/handshake-machine.ts'
@@ -19,18 +21,21 @@ const MESSAGE_BYTES_LIMIT = 6 << 20
 export const CONNECTIONS_MAX = MEMBERS_MAX
 /** Send queues of all peers together, a quarter of it per peer; the longest queue is disconnected. */
 const QUEUED_BYTES_MAX = 32 << 20
-/** Frames that wait for a dial. Further ones are lost, which the protocols tolerate. */
+/** Limits the frames queued for a pending dial. Further frames are dropped, which the protocols tolerate. */
 const WAITING_BYTES_MAX = 64 << 10
 const IDLE_TICKS = { dialled: 3_000 / TICK_MS, accepted: 30_000 / TICK_MS }
 
 export interface LinksParts extends GreetParts {
   readonly transport: Transport
-  /** A Fault that it throws ends the connection. */
+  /** Receives each frame. If it throws a Fault, the connection is closed. */
   readonly onFrame: (peer: string, frame: Frame) => void
-  /** A dial failed, or the last connection ended while it was in use. Never called from within `send`. */
+  /**
+   * Called when a dial fails, or when a peer's last connection closes while in use. Never called
+   * synchronously from `send`.
+   */
   readonly onLost: (peer: string, cause: unknown) => void
   readonly onSent?: (bytes: number) => void
-  /** True keeps an idle connection open. */
+  /** Returns true if a response from the peer is pending, which keeps an idle connection open. */
   readonly isAwaited?: (peer: string) => boolean
 }
 
@@ -51,13 +56,15 @@ export class Links {
   readonly #connections = new Set<Connection>()
   #isClosed = false
 
-  /** @param own its `name` is the address of this member; it is read again for each dial */
+  /**
+   * @param own this member's identity, which is read again for each dial. Its `name` is the member's address.
+   */
   constructor(own: Own & { readonly secret: string | undefined }, parts: LinksParts) {
     this.#own = own
     this.#parts = parts
   }
 
-  /** Connections, and dials under way. */
+  /** The number of connections and pending dials. */
   get count(): number {
     return this.#connections.size + this.#waiting.size
   }
@@ -72,8 +79,10 @@ export class Links {
   }
 
   /**
-   * Connects, and returns the address by which the peer names itself. A DNS name may lead to it, for example.
-   * @throws Fault door/*, net/*, member/malformed
+   * Connects to `address` and returns the address that the peer announces, which may differ, for example
+   * behind a DNS name.
+   *
+   * @throws Fault handshake/*, net/*, member/malformed
    */
   async call(address: string): Promise<string> {
     if (this.#lines.has(address)) return address
@@ -94,7 +103,10 @@ export class Links {
     }
   }
 
-  /** Takes a connection whose greeting is done, and returns its peer. @throws Fault member/malformed */
+  /**
+   * Adds a connection that has completed its handshake, and returns the peer's address. @throws Fault
+   * member/malformed
+   */
   take(connection: Connection, name: string, side: Line['side']): string {
     const peer = parseGossip(addressSchema, name)
     const line = { peer, connection, side, idleTicks: 0 }
@@ -122,13 +134,13 @@ export class Links {
     for (const line of [...this.#lines.values()].flat().sort((a, b) => queued(a) - queued(b))) {
       allBytes += queued(line)
       if (allBytes > QUEUED_BYTES_MAX || queued(line) > QUEUED_BYTES_MAX / 4)
-        this.#lose(line, 'it reads too slowly')
+        this.#lose(line, 'the peer reads too slowly')
       else if (++line.idleTicks > IDLE_TICKS[line.side] && !this.#parts.isAwaited?.(line.peer))
         this.#end(line)
     }
   }
 
-  /** Ends the peer's connections, without `onLost`. */
+  /** Closes the peer's connections without calling `onLost`. */
   drop(peer: string): void {
     for (const line of this.#lines.get(peer) ?? []) this.#end(line)
   }
@@ -151,7 +163,7 @@ export class Links {
   }
 
   async #dial(peer: string): Promise<void> {
-    let cause: unknown = 'the member there has another address'
+    let cause: unknown = 'the member at that address announces a different address'
     try {
       await this.call(peer)
     } catch (thrown) {
@@ -166,7 +178,7 @@ export class Links {
     if (!this.#connections.has(line.connection)) return
     this.#end(line)
     const wasInUse = line.idleTicks < IDLE_TICKS.dialled / 2
-    if (wasInUse && !this.#lines.has(line.peer)) this.#parts.onLost(line.peer, cause ?? 'it was closed')
+    if (wasInUse && !this.#lines.has(line.peer)) this.#parts.onLost(line.peer, cause ?? 'connection closed')
   }
 
   #end(line: Line): void {

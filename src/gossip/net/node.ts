@@ -1,4 +1,7 @@
-/** One node of the overlay as one machine: HyParView chooses the links, and Plumtree broadcasts over them. */
+/**
+ * Combines HyParView and Plumtree into the state machine of one gossip node. HyParView chooses the links, and
+ * Plumtree broadcasts over them.
+ */
 import type { PeerEffect, PeerEvent, PeerMessage } from '#gossip/hyparview/messages.ts'
 import type { PeerSets } from '#gossip/hyparview/peer-sets.ts'
 import type { TreeEffect, TreeEvent, TreeMessage } from '#gossip/plumtree/messages.ts'
@@ -13,6 +16,10 @@ export type NodeMessage<P, T> = PeerMessage<P> | TreeMessage<P, T>
 export type NodeEvent<P, T> = PeerEvent<P> | Exclude<TreeEvent<P, T>, { readonly peer: P }>
 export type NodeEffect<P, T> = PeerEffect<P> | TreeEffect<P, T>
 
+/**
+ * Passes an event to the protocol that handles it, forwards neighbour changes to Plumtree, and returns the
+ * effects.
+ */
 export function stepNode<P, T>(
   { peers, trees }: OverlayNode<P, T>,
   event: NodeEvent<P, T>,

@@ -1,4 +1,7 @@
-/** Drives the machine of one node (node.ts) over real links: keep-alives, cycles, timers, and the search for a contact. */
+/**
+ * The gossip driver: runs one node's state machine (node.ts) over real connections. It handles keep-alives,
+ * shuffle cycles, timers and the search for a contact.
+ */
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock, Timer } from '#io/clock.ts'
@@ -22,8 +25,8 @@ const CYCLE_TICKS = 10_000 / TICK_MS
 /** A node with fewer than three neighbours runs a cycle this soon after it has lost one. */
 const EARLY_CYCLE_TICKS = 2
 /**
- * Processes start in any order, so a missing contact is not reported for some time. Then it is called less
- * often.
+ * Processes start in any order, so an unreachable contact is not logged for this long. After that it is
+ * dialled less often.
  */
 const QUIET_TICKS = 10_000 / TICK_MS
 const SLOW_CALL_TICKS = 1_000 / TICK_MS
@@ -39,10 +42,10 @@ export interface OverlayParts {
   readonly contacts: () => readonly string[]
   readonly onNews: (news: News) => void
   readonly onNeighbour: (peer: string) => void
-  /** Its link broke or fell silent. */
+  /** Called when a neighbour's connection breaks or times out. */
   readonly onNeighbourLost: (peer: string) => void
   readonly onMissed: () => void
-  /** A contact belongs to another cluster, has another secret, or is no member. */
+  /** Called when a contact belongs to another cluster, has another secret, or is not a gossip member. */
   readonly onRefused: (fault: Fault) => void
 }
 
@@ -69,12 +72,12 @@ export class Overlay {
     this.#life = toHex(random.bytes(LIFE_BYTES))
     this.#ticksToCycle = EARLY_CYCLE_TICKS + random.unit() * CYCLE_TICKS
     this.#alone = logTrouble(log, {
-      says: 'no member of the overlay answers: check --join',
-      over: 'the overlay is reached',
+      says: 'cannot reach any gossip member: check --join',
+      over: 'joined the gossip network',
     })
   }
 
-  /** An id that is unique across processes and restarts. */
+  /** Returns an id that is unique across processes and restarts. */
   newId(): string {
     return `${this.#life}/${this.#ids++}`
   }
@@ -113,7 +116,7 @@ export class Overlay {
     this.step({ kind: 'cycle' })
   }
 
-  /** Joins through the member at this address, if it answers and `isWanted`. */
+  /** Joins through the member at `address`, if it responds and `isWanted` accepts it. */
   async join(address: string, isWanted: (peer: string) => boolean = () => true): Promise<void> {
     if (this.#calling.has(address) || this.#calling.size >= CALLS_MAX) return
     this.#calling.add(address)

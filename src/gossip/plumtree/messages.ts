@@ -1,11 +1,14 @@
-/** The events and effects of Plumtree. A message is an effect of its sender and an event of its receiver. */
+/**
+ * The events, effects and options of the Plumtree state machine. A message is an effect at its sender and an
+ * event at its receiver.
+ */
 
-/** Rounds count no further, so that each node can pass on what it has taken. */
+/** The round counter saturates here, so a node can always forward a message that it has accepted. */
 export const ROUND_MAX = 255
 
-/** A broadcast as one node passes it on. */
+/** The metadata of a broadcast, as one node forwards it. */
 export interface Notice {
-  /** Names the origin and its count, never the content: two equal payloads are two broadcasts. */
+  /** Derived from the origin and a counter, never from the content: two equal payloads are two broadcasts. */
   readonly id: string
   readonly tree: string
   /** Hops from the origin to the receiver. */
@@ -15,7 +18,7 @@ export interface Notice {
 export type TreeMessage<P, T> = { readonly from: P; readonly to: P } & (
   | { readonly kind: 'gossip'; readonly notice: Notice; readonly payload: T }
   | { readonly kind: 'ihave'; readonly notices: readonly Notice[] }
-  /** Makes the link eager in the trees, and asks for the payloads. */
+  /** Makes the link eager in these trees, and requests these payloads. */
   | { readonly kind: 'graft'; readonly trees: readonly string[]; readonly ids: readonly string[] }
   | { readonly kind: 'prune'; readonly tree: string }
 )
@@ -29,31 +32,34 @@ export type TreeEvent<P, T> =
 export type TreeEffect<P, T> =
   | TreeMessage<P, T>
   | { readonly kind: 'deliver'; readonly payload: T; readonly round: number }
-  /** Asks for `woken`. It replaces the request before. */
+  /** Schedules a `woken` event, replacing any earlier timer. */
   | { readonly kind: 'wake'; readonly atMs: number }
-  /** A payload was announced and cannot be had. Anti-entropy must bring its news. */
+  /** An announced payload could not be fetched, so anti-entropy must deliver its content. */
   | { readonly kind: 'repair' }
 
-/** Names the tree on which a node sends. `came` is the tree on which the payload came; undefined at its origin. */
+/**
+ * Chooses the tree on which a node sends a payload. `incoming` is the tree on which it arrived; undefined at
+ * the origin.
+ */
 export type TreeRule = (self: string, came: string | undefined) => string
 
 export interface TreeOptions {
   readonly rule: TreeRule
-  /** Beyond it the tree that was used longest ago is forgotten. Its next payload goes to all neighbours. */
+  /** Beyond this limit the least recently used tree is evicted. Its next payload goes to all neighbours. */
   readonly treesMax: number
-  /** Notices wait this long for others to the same neighbour. */
+  /** How long notices to one neighbour are batched. */
   readonly batchMs: number
   readonly batchMax: number
-  /** The wait for an announced payload before the first graft, plus up to half as much of jitter. */
+  /** How long to wait for an announced payload before the first graft, plus up to 50 % jitter. */
   readonly graftAfterMs: number
-  /** The wait before the next announcer is asked. */
+  /** How long to wait before grafting the next announcer. */
   readonly graftAgainMs: number
   /** A lazy link replaces the eager one if it is shorter by this many rounds. */
   readonly shorterByRounds: number
-  /** A new neighbour is told of payloads that are younger. */
+  /** Payloads more recent than this are announced to a new neighbour. */
   readonly recentMs: number
   readonly payloadsMax: number
-  /** More than payloads: a late copy of a forgotten id would go round again. */
+  /** Larger than `payloadsMax`, because a late duplicate of a forgotten id would be broadcast again. */
   readonly idsMax: number
   readonly missingMax: number
 }

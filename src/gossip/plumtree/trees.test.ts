@@ -1,4 +1,7 @@
-/** Mistakes that implementations of Plumtree are known for. Those that need a whole overlay are in sim/overlay. */
+/**
+ * Tests for common mistakes in Plumtree implementations. Tests that need a complete overlay are in
+ * sim/gossip.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { TREE_OPTIONS, type TreeEffect, type TreeEvent, type TreeOptions } from './messages.ts'
@@ -11,7 +14,7 @@ const gossip = (from: number, id: string, round = 1) =>
 const ihave = (from: number, ...ids: string[]) =>
   ({ kind: 'ihave', from, to, notices: ids.map((id) => ({ id, tree: 't', round: 1 })) }) as const
 
-/** With the neighbours 1 and 2. */
+/** Creates a node with the neighbours 1 and 2. */
 function nodeWith(options: Partial<TreeOptions> = {}) {
   const trees = new Trees<number, string>(0, { ...TREE_OPTIONS, ...options }, { unit: () => 0.5 })
   const step = (event: TreeEvent<number, string>, nowMs = 0): string => {
@@ -29,12 +32,12 @@ function nodeWith(options: Partial<TreeOptions> = {}) {
   return { trees, step }
 }
 
-test('equal payloads with different ids are both delivered, and never go back to their sender', () => {
+test('equal payloads with different ids are both delivered, and never sent back to their sender', () => {
   const { step } = nodeWith()
   for (const id of ['a', 'b']) assert.equal(step(gossip(1, id)), 'gossip 2, deliver')
 })
 
-test('each duplicate is pruned, also on a lazy link, and lazy links get ids in one batch', () => {
+test('every duplicate triggers a prune, even on a lazy link, and lazy links receive ids in one batch', () => {
   const { step } = nodeWith()
   step(gossip(1, 'a'))
   step({ kind: 'prune', from: 2, to, tree: 't' })
@@ -45,7 +48,7 @@ test('each duplicate is pruned, also on a lazy link, and lazy links get ids in o
   )
 })
 
-test('a payload that arrives ends its timer, and makes its link eager', () => {
+test('an arriving payload cancels its timer and makes its link eager', () => {
   const { trees, step } = nodeWith()
   step({ kind: 'prune', from: 1, to, tree: 't' })
   step(ihave(2, 'a'))
@@ -53,7 +56,7 @@ test('a payload that arrives ends its timer, and makes its link eager', () => {
   assert.deepEqual([step(WOKEN, 1_000), trees.lazyIn('t')], ['', []])
 })
 
-test('missing ids cost one graft for each announcer in turn, after jitter, and then go to anti-entropy', () => {
+test('missing ids are grafted from each announcer in turn, after jitter, and then left to anti-entropy', () => {
   const { trees, step } = nodeWith()
   assert.equal(step(ihave(1, 'a', 'b')), 'wake 125')
   step(ihave(2, 'a', 'b'))
@@ -64,7 +67,7 @@ test('missing ids cost one graft for each announcer in turn, after jitter, and t
   assert.equal(trees.sizes().missing, 0)
 })
 
-test('a neighbour that went down is not asked, and is eager when it is back', () => {
+test('a neighbour that went down is not grafted, and is eager when it returns', () => {
   const { trees, step } = nodeWith()
   step({ kind: 'prune', from: 1, to, tree: 't' })
   step(ihave(1, 'a'))
@@ -72,21 +75,21 @@ test('a neighbour that went down is not asked, and is eager when it is back', ()
   assert.deepEqual([step(WOKEN, 200), trees.lazyIn('t')], ['repair', []])
 })
 
-test('a lazy link replaces the eager one only when the payload has come, seven rounds later', () => {
+test('a lazy link replaces the eager one only after the payload arrives seven rounds later', () => {
   const { step } = nodeWith()
   assert.doesNotMatch(step(ihave(2, 'a', 'b')), /graft|prune/)
   assert.doesNotMatch(step(gossip(1, 'a', 7)), /graft|prune/)
   assert.match(step(gossip(1, 'b', 8)), /graft 2, prune 1$/)
 })
 
-test('an id outlives its payload', () => {
+test('an id is retained longer than its payload', () => {
   const { step } = nodeWith({ payloadsMax: 1 })
   for (const id of ['a', 'b']) step(gossip(1, id))
   assert.equal(step({ kind: 'graft', from: 2, to, trees: ['t'], ids: ['a', 'b'] }), 'gossip 2')
   assert.equal(step(gossip(2, 'a')), 'prune 2')
 })
 
-test('the tree that was used longest ago is forgotten first', () => {
+test('the least recently used tree is evicted first', () => {
   const { trees, step } = nodeWith({ treesMax: 2 })
   for (const tree of ['t', 'u']) step({ kind: 'prune', from: 2, to, tree })
   step(gossip(1, 'a'))
@@ -97,13 +100,13 @@ test('the tree that was used longest ago is forgotten first', () => {
   )
 })
 
-test('a node that loses its parent does not wait for a timer', () => {
+test('a node that loses its parent grafts without waiting for a timer', () => {
   const { step } = nodeWith()
   step(gossip(1, 'a'))
   assert.equal(step({ kind: 'neighbourDown', peer: 1 }), 'graft 2')
 })
 
-test('two payloads that overtake each other leave a node one eager link', () => {
+test('two reordered payloads leave a node with one eager link', () => {
   const { step } = nodeWith()
   step(gossip(1, 'a'))
   step(gossip(2, 'b'))

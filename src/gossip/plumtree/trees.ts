@@ -1,10 +1,13 @@
 /**
- * Plumtree (Leitão, Pereira and Rodrigues, SRDS 2007, section 3): payloads travel on eager links, and only their ids on
- * lazy ones. A duplicate makes its link lazy, so the first broadcast leaves a spanning tree. An id whose payload does
- * not follow makes its link eager again, which repairs the tree.
+ * Plumtree broadcast (Leitão, Pereira and Rodrigues, SRDS 2007, section 3).
  *
- * Unlike the paper, a node keeps many trees over the same links. A prune holds in one direction, and never hits the
- * parent: two payloads that overtake each other would else cut a node off. A payload is delivered once while its id is kept.
+ * Payloads are pushed over eager links, and only their ids over lazy links. A duplicate makes its link lazy,
+ * so the first broadcast leaves a spanning tree. An id whose payload does not follow makes its link eager
+ * again, which repairs the tree.
+ *
+ * Unlike in the paper, a node keeps many trees over the same links. A prune applies in one direction only,
+ * and is never sent to the parent, because two reordered payloads could otherwise disconnect a node. A
+ * payload is delivered at most once while its id is retained.
  */
 import type { Prng } from '#lib/prng.ts'
 import {
@@ -22,24 +25,27 @@ type Message<P, T, K> = TreeMessage<P, T> & { readonly kind: K }
 interface Tree<P> {
   /** The neighbours that have pruned this node. The others are eager. */
   lazy: readonly P[]
-  /** The neighbour that brought the last new payload. */
+  /** The neighbour that delivered the last new payload. */
   parent: P | undefined
 }
 
 interface Missing<P> {
   dueMs: number
-  /** Neighbours that have the payload and were not asked yet. */
+  /** Neighbours that have announced the payload and have not been grafted yet. */
   readonly announcers: Map<P, Notice>
 }
 
-/** `P` names a peer, and `T` is a payload. */
+/**
+ * Runs Plumtree for one node, as a state machine without I/O. `P` identifies a peer, and `T` is the payload
+ * type.
+ */
 export class Trees<P, T> {
   readonly #self: P
   readonly #options: TreeOptions
   readonly #random: Pick<Prng, 'unit'>
-  /** Each neighbour with the notices that wait for it. */
+  /** The queued notices for each neighbour. */
   readonly #neighbours = new Map<P, Notice[]>()
-  /** The tree that was used last stands last. */
+  /** Ordered from least to most recently used. */
   readonly #trees = new Map<string, Tree<P>>()
   readonly #ids = new Set<string>()
   readonly #payloads = new Map<string, { notice: Notice; payload: T; atMs: number }>()
@@ -57,7 +63,7 @@ export class Trees<P, T> {
     return this.#trees.get(tree)?.lazy ?? []
   }
 
-  /** Entries of each table that has a limit. */
+  /** Returns the size of each bounded table. */
   sizes(): Readonly<Record<'trees' | 'ids' | 'payloads' | 'missing', number>> {
     return {
       trees: this.#trees.size,
@@ -67,7 +73,7 @@ export class Trees<P, T> {
     }
   }
 
-  /** Appends to `effects`. The origin of a broadcast gets its `deliver` too. */
+  /** Handles one event and appends to `effects`. The origin of a broadcast also gets a `deliver` effect. */
   step(event: TreeEvent<P, T>, nowMs: number, effects: Effects<P, T>): void {
     this.#nowMs = nowMs
     switch (event.kind) {
@@ -143,7 +149,7 @@ export class Trees<P, T> {
     }
   }
 
-  /** Sends one graft to a neighbour for all ids that are due. */
+  /** Sends each neighbour one graft for all ids that are due. */
   #graftDue(effects: Effects<P, T>): void {
     const wanted = new Map<P, Notice[]>()
     for (const [id, missing] of this.#missing) {
@@ -178,14 +184,20 @@ export class Trees<P, T> {
     }
   }
 
-  /** Not in the paper: the peer may have been cut off while the last payloads went round. */
+  /**
+   * Not in the paper: announces recent payloads, because the peer may have been disconnected while they were
+   * broadcast.
+   */
   #onUp(peer: P, effects: Effects<P, T>): void {
     this.#neighbours.set(peer, [])
     for (const { notice, atMs } of this.#payloads.values())
       if (this.#nowMs - atMs < this.#options.recentMs) this.#announce(peer, notice, effects)
   }
 
-  /** Not in the paper: an orphan grafts at once. Its next payload then costs duplicates, and no wait for a timer. */
+  /**
+   * Not in the paper: a node that loses its parent grafts immediately. The next payload then causes
+   * duplicates instead of waiting for a timer.
+   */
   #onDown(peer: P, effects: Effects<P, T>): void {
     const trees: string[] = []
     for (const [name, tree] of this.#trees) {

@@ -1,4 +1,7 @@
-/** Drives the admission machines: each kind of work in which one member may ask many has its own slots and scans. */
+/**
+ * Runs admission control (admission/admission.ts) over the network. Each kind of work has its own slots and
+ * scan schedule.
+ */
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Random } from '#io/random.ts'
@@ -45,15 +48,15 @@ export function createAdmitted({
   return {
     toScan,
     release: (work: Work, peer: string): void => machines[work].release(peer),
-    /** @throws Fault member/busy */
+    /** Admits a peer's scan or sync. @throws Fault member/busy */
     admit(work: Work, kind: 'scan' | 'sync', peer: string): void {
       if (!machines[work].admit(kind, peer, clock.nowMs()))
-        throw new Fault(
-          'member/busy',
-          `all slots for a ${kind} (${work}) are taken: try again, or ask another member`,
-        )
+        throw new Fault('member/busy', `no free ${kind} slot for ${work}: retry, or use another member`)
     },
-    /** Scans if that is due. Then tries one found peer after the other, until a sync ends without a Fault. */
+    /**
+     * Scans if a scan is due, then tries the responding peers in turn until a sync returns a result without a
+     * Fault.
+     */
     async seek<T>(
       work: Work,
       known: readonly string[],
@@ -65,7 +68,7 @@ export function createAdmitted({
           ask(peer, { kind: 'scan', work }).then(() => machine.found(peer), noAnswer),
         ),
       )
-      const startMs = clock.nowMs() // no cooldown ends within the loop
+      const startMs = clock.nowMs() // fixed, so that no cooldown expires during the loop
       for (let peer = machine.next(startMs); peer !== undefined; peer = machine.next(startMs)) {
         const result = known.includes(peer) ? await sync(peer).catch(noAnswer) : undefined
         if (result !== undefined) return result

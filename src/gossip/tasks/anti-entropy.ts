@@ -1,10 +1,11 @@
 /**
- * Keeps a member in sync with the others, whatever broadcasts it missed. Each second it sends its version
- * vector to one neighbour, and two more frames bring each side what it lacks. Pulses and trends travel only
- * this way.
+ * Anti-entropy: keeps a member's table in sync, whichever broadcasts it has missed.
  *
- * A member that is new, was away or lacks much takes one full copy from one peer. Until then it asks for no
- * delta, because each neighbour would send the same.
+ * Once a second the member sends its version vector to one neighbour, and two more frames deliver what each
+ * side lacks. Routine health reports and trends spread only this way.
+ *
+ * A member that is new, was disconnected or is far behind runs one full sync from a single peer. Until then
+ * it requests no deltas, because every neighbour would send the same data.
  */
 import { gossipLimits, TICK_MS } from '#gossip/limits.ts'
 import type { Entry, Vector } from '#gossip/codec/facts.ts'
@@ -23,7 +24,7 @@ export class AntiEntropy {
   #isCopying = false
   #ticks = 0
   #turn = 0
-  /** The number of coming ticks that each run an exchange. */
+  /** The number of upcoming ticks that each run an extra exchange. */
   #hurried = 0
 
   constructor(parts: WorkParts) {
@@ -34,7 +35,7 @@ export class AntiEntropy {
     return this.#parts.clock.nowMs() - this.#exchangedMs < AWAY_MS
   }
 
-  /** Exchanges with all neighbours soon. */
+  /** Schedules an exchange with every neighbour over the next ticks. */
   hurry(): void {
     this.#hurried = this.#parts.overlay.node.peers.active.length
   }
@@ -46,7 +47,7 @@ export class AntiEntropy {
     if (!this.isLevel()) return void this.#copy()
     if (++this.#ticks % EXCHANGE_TICKS !== 0 && this.#hurried === 0) return
     this.#hurried = Math.max(0, this.#hurried - 1)
-    // The peer that gave the copy may have been away too.
+    // Delay forgetting after a full sync, because its source may have been disconnected too.
     if (clock.nowMs() - this.#copiedMs > AWAY_MS) knowledge.forgetSilent()
     send(active[this.#turn++ % active.length] as string, { kind: 'vector', vector: knowledge.table.vector() })
   }
@@ -69,7 +70,7 @@ export class AntiEntropy {
     }
   }
 
-  /** @throws Fault member/busy */
+  /** Returns all entries and settings for a peer's full sync. @throws Fault member/busy */
   giveCopy(peer: string): Result<'copy'> {
     const { knowledge, admitted, clock } = this.#parts
     admitted.admit('copy', 'sync', peer)

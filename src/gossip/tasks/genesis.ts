@@ -1,4 +1,7 @@
-/** The genesis file travels in pieces from any member that has it. The hash on a master's card proves it. */
+/**
+ * Transfers the genesis file in pieces from any member that has it, and verifies it against the hash in a
+ * master's record.
+ */
 import { keccak256 } from '#wasm/keccak.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -9,11 +12,15 @@ import type { WorkParts } from './parts.ts'
 const GENESIS_CHARACTERS_MAX = 64 << 20
 const PIECES_MAX = GENESIS_CHARACTERS_MAX / PIECE_CHARACTERS_MAX
 
+/** Returns the keccak-256 hash of a genesis file's UTF-8 text, as hex. */
 export function genesisHashOf(text: string): string {
   return toHex(keccak256(utf8(text)))
 }
 
-/** Undefined if no member gives it now. */
+/**
+ * Fetches the genesis file with this hash from a live member. Resolves to undefined if no member can serve it
+ * now.
+ */
 export function fetchGenesis(
   hash: string,
   { knowledge, admitted, ask, log }: WorkParts,
@@ -27,7 +34,7 @@ export function fetchGenesis(
       text += piece
     }
     if (genesisHashOf(text) === hash) return text
-    log.warn('the genesis of a member has another hash, or is too large: give --genesis if this lasts', {
+    log.warn('genesis file from member has the wrong hash or is too large: pass --genesis if this persists', {
       code: 'member/genesis',
       member: peer,
     })
@@ -35,14 +42,14 @@ export function fetchGenesis(
   })
 }
 
-/** @throws Fault member/genesis, member/busy */
+/** Returns the requested piece of the genesis file. @throws Fault member/genesis, member/busy */
 export function giveGenesis(
   { peer, hash, from }: Request & { readonly kind: 'genesis'; readonly peer: string },
   text: string,
   { knowledge, admitted }: WorkParts,
 ): Result<'genesis'> {
   if (knowledge.own.card.genesis !== hash)
-    throw new Fault('member/genesis', 'this member has no such genesis')
+    throw new Fault('member/genesis', 'this member has no genesis file with that hash')
   admitted.admit('genesis', 'sync', peer)
   if (from >= text.length) admitted.release('genesis', peer)
   return { piece: text.slice(from, from + PIECE_CHARACTERS_MAX) }

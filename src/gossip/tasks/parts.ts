@@ -1,4 +1,4 @@
-/** What each piece of a member's work is given. */
+/** The dependencies that a gossip member passes to each of its tasks. */
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'

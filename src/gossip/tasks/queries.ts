@@ -1,6 +1,9 @@
 /**
- * A query asks all members for their pulse as it is now. It travels as a broadcast, and answers come directly. At half
- * time the asker calls the silent members one by one, so a tree under repair hides no member. Late answers are counted.
+ * Cluster-wide queries: collects a current health report from every member.
+ *
+ * The query is broadcast, and members respond directly. Halfway to the timeout the caller contacts the
+ * missing members individually, so a tree under repair hides no member. Late responses are counted in a
+ * metric.
  */
 import { Fault } from '#lib/fault.ts'
 import type { Timer } from '#io/clock.ts'
@@ -12,7 +15,7 @@ import type { WorkParts } from './parts.ts'
 
 /** Concurrent queries that a member sends, and as many that it serves. */
 const QUERIES_MAX = 8
-/** Answers are spread over time, so that they do not crowd the asker's door. */
+/** Responses are spread over time so that they do not overload the caller's listener. */
 const SPREAD_MS_PER_MEMBER = 1
 const CALLS_MAX = 128
 
@@ -23,10 +26,10 @@ export function createQueries(
   const open = new Map<string, { take(peer: string, answer: Pulse): void; end(): void }>()
   const answering = new Set<Timer>()
   return {
-    /** Ends early when all have answered. @throws Fault member/busy */
+    /** Runs a query. It resolves early once all members have responded. @throws Fault member/busy */
     async query(timeoutMs: number): Promise<Answers> {
       if (open.size >= QUERIES_MAX)
-        throw new Fault('member/busy', `${QUERIES_MAX} queries are under way: try again`)
+        throw new Fault('member/busy', `${QUERIES_MAX} queries are already in progress: retry later`)
       const id = overlay.newId()
       const answers = new Map<string, Pulse>()
       const silent = new Set(silentIn(knowledge.members(), answers).map(({ owner }) => owner))
@@ -39,7 +42,7 @@ export function createQueries(
       const callSilent = (): void => {
         const members = silentIn([...knowledge.others('alive'), ...knowledge.others('failing')], answers)
         for (const { owner } of members.slice(0, CALLS_MAX))
-          void ask(owner, { kind: 'pulse' }).then((answer) => take(owner, answer), noAnswer)
+          void ask(owner, { kind: 'report' }).then((answer) => take(owner, answer), noAnswer)
       }
       const timers = [clock.after(timeoutMs / 2, callSilent), clock.after(timeoutMs, end)]
       open.set(id, { take, end })
@@ -55,14 +58,14 @@ export function createQueries(
       const spreadMs = Math.min(timeoutMs / 3, SPREAD_MS_PER_MEMBER * knowledge.table.rows.size)
       const timer = clock.after(random.unit() * spreadMs, () => {
         answering.delete(timer)
-        send(asker, { kind: 'answer', id, pulse: pulse() })
+        send(asker, { kind: 'answer', id, report: pulse() })
       })
       answering.add(timer)
     },
     onAnswer(peer: string, answer: FrameOf<'answer'>): void {
       const query = open.get(answer.id)
       if (query === undefined) metrics.lateResponses.add(1)
-      else query.take(peer, answer.pulse)
+      else query.take(peer, answer.report)
     },
     close(): void {
       for (const timer of answering) timer.cancel()

@@ -1,23 +1,29 @@
 /**
- * Chooses the replica from which this one copies the whole state, and holds one of its slots meanwhile. So
- * twenty new replicas do not overload one giver. They queue, and each that is done gives to the next.
+ * Chooses the replica from which this one syncs the full state, and holds one of that server's slots during
+ * the sync.
+ *
+ * The slots keep twenty new replicas from overloading one server. They queue instead, and each replica that
+ * finishes can serve the next.
  */
 import { linksOf, stateGivers } from '#gossip/membership/services.ts'
 import { noAnswer } from '#gossip/net/asks.ts'
 import type { WorkParts } from './parts.ts'
 
 const RENEW_EVERY_MS = 1_000
-/** After this long without progress, the slot goes back and another giver has its turn. */
+/** After this long without progress, the slot is released and another server is tried. */
 const STALL_MS = 60_000
 
 export interface StateTaker {
-  /** The share of the state that is copied; undefined while this replica wants none. */
+  /** Returns the synced fraction of the state, or undefined while this replica needs none. */
   progress(): number | undefined
-  /** The link address of the giver, or none. */
+  /** Sets the link address of the server to sync from. An empty list means that there is none. */
   takeFrom(links: readonly string[]): void
 }
 
-/** Runs until the signal is aborted, and then throws its reason. */
+/**
+ * Acquires and renews a slot on a state server whenever `client` needs state. It runs until `signal` is
+ * aborted, and then throws the abort reason.
+ */
 export async function holdStateSlot(
   taker: StateTaker,
   { knowledge, admitted, ask, clock }: WorkParts,
@@ -27,7 +33,7 @@ export async function holdStateSlot(
     try {
       let [progress, movedMs] = [taker.progress(), clock.nowMs()]
       while (progress !== undefined && clock.nowMs() - movedMs < STALL_MS) {
-        await ask(peer, { kind: 'stateSlot', wish: 'hold' })
+        await ask(peer, { kind: 'stateSlot', action: 'hold' })
         taker.takeFrom([link])
         await clock.sleep(RENEW_EVERY_MS, signal)
         if (taker.progress() !== progress) [progress, movedMs] = [taker.progress(), clock.nowMs()]
@@ -35,13 +41,13 @@ export async function holdStateSlot(
     } finally {
       taker.takeFrom([])
     }
-    await ask(peer, { kind: 'stateSlot', wish: 'release' }).catch(noAnswer)
+    await ask(peer, { kind: 'stateSlot', action: 'release' }).catch(noAnswer)
     return peer
   }
   let last: string | undefined
   for (; ; await clock.sleep(RENEW_EVERY_MS, signal)) {
     if (taker.progress() === undefined) continue
-    // A replica that stands on a snapshot gives that, and no copy.
+    // A replica that is based on a snapshot serves that snapshot instead of state sync.
     const givers = stateGivers(knowledge).filter(({ health, card }) => health === 'alive' && !card.snapshots)
     const links = linksOf(givers, knowledge)
     const linkOf = new Map(

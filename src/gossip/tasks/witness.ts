@@ -1,8 +1,11 @@
 /**
- * Detects failing members. A member votes only on what it saw: two probes without an answer. It probes a
- * neighbour whose link broke. It also probes, at random, a member that has too few votes, because that
- * member's other neighbours may be dead. A member may even die with all its neighbours. So after each failure
- * every member probes the next one by address.
+ * The gossip failure detector. A member votes against another only after two of its own probes have failed.
+ *
+ * It probes in three cases:
+ * - A neighbour's connection has broken.
+ * - A member has some votes, but too few. Random members probe it, because its other neighbours may be dead.
+ * - A member has just been marked failing. Every member then probes its successor by address, because a
+ *   member may have died together with all its neighbours.
  */
 import { faultCode } from '#lib/fault.ts'
 import { type Known, VOTE_WINDOW_MS } from '#gossip/membership/health.ts'
@@ -11,7 +14,7 @@ import { VOTES_MAX } from '#gossip/codec/facts.ts'
 import type { WorkParts } from './parts.ts'
 
 const PROBES_MAX = 8
-/** The number of members in the whole overlay that probe a suspect in one tick. */
+/** The expected number of members in the cluster that probe a suspect in one tick. */
 const WITNESSES_PER_TICK = 2
 
 export class Witness {
@@ -57,7 +60,7 @@ export class Witness {
     if (!answers && rows.get(peer)?.incarnation === row.incarnation) this.vote(peer)
   }
 
-  /** The votes of one tick leave in one broadcast. */
+  /** Records a failure vote. All votes of one tick are sent in one broadcast. */
   vote(against: string): void {
     const { knowledge, metrics, log } = this.#parts
     const target = knowledge.table.rows.get(against)
@@ -72,10 +75,13 @@ export class Witness {
     )
     this.#hasNewVotes = true
     metrics.failureVotes.add(1)
-    log.debug('a member does not answer', { name: target.card.name, address: against })
+    log.debug('member is unreachable; voting against it', { name: target.card.name, address: against })
   }
 
-  /** A member that answers and is not known to be alive is on the other side of a partition that has ended. */
+  /**
+   * Dials members that are not known to be alive. One that responds is on the other side of a healed
+   * partition.
+   */
   #callApart(alive: readonly Known[], failing: readonly Known[]): void {
     const { overlay, admitted, knowledge } = this.#parts
     const isApart = (peer: string): boolean => !alive.some(({ owner }) => owner === peer)
@@ -88,12 +94,12 @@ export class Witness {
       if (this.#isDrawn(WITNESSES_PER_TICK * apart.length, alive)) void overlay.join(address, isApart)
   }
 
-  /** True for about `count` of these members. */
+  /** Selects this member at random, so that about `count` of these members are selected. */
   #isDrawn(count: number, of: readonly Known[]): boolean {
     return this.#parts.random.unit() * of.length < count
   }
 
-  /** A member that is busy is alive. */
+  /** Probes a peer once. A peer that rejects the probe as busy is alive. */
   #answers(peer: string): Promise<boolean> {
     return this.#parts.ask(peer, { kind: 'scan', work: 'probe' }).then(
       () => true,

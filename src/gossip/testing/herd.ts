@@ -1,4 +1,7 @@
-/** Members on a virtual clock, over a network in memory that a test can split. Member n listens at `unix:mn`. */
+/**
+ * A test cluster of gossip members on a virtual clock, over an in-memory network that can be partitioned.
+ * Member n listens at `unix:mn`.
+ */
 import { Fault } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import type { Clock } from '#io/clock.ts'
@@ -17,7 +20,7 @@ export interface Started {
   readonly warnings: readonly string[]
   readonly signal: AbortSignal
   count(metric: string): number
-  /** Its clocks jump, as after a long pause. */
+  /** Advances the member's clocks, as after a long pause. */
   jump(ms: number): void
   stop(): Promise<void>
 }
@@ -32,7 +35,7 @@ export function createHerd(seed: number | string = 1) {
   const transportOf = (from: string): Transport => ({
     listen: network.listen,
     async connect(to, options) {
-      if (isCut(from, to)) throw new Fault('net/unreachable', `no member answers at ${to}`)
+      if (isCut(from, to)) throw new Fault('net/unreachable', `cannot reach ${to}`)
       const connection = await network.connect(to, options)
       lines.push({ from, to, connection })
       return connection
@@ -78,13 +81,13 @@ export function createHerd(seed: number | string = 1) {
   }
   return {
     ...{ clock, network, random, start },
-    /** Starts members 0 to `count` − 1 at once, and gives them two seconds. */
+    /** Starts members 0 to `count` − 1 together, and runs the clock for two seconds. */
     async gather(count: number): Promise<[Started, Started, Started, ...Started[]]> {
       const all = await Promise.all(Array.from({ length: count }, (_, n) => start(n)))
       await clock.advance(2_000)
       return all as never
     },
-    /** These members reach only each other from now on. An empty list ends the split. */
+    /** Partitions these members from all others. An empty list heals the partition. */
     split(members: readonly Started[]): void {
       apart = members.map(({ address }) => address)
       for (const { from, to, connection } of lines) if (isCut(from, to)) connection.close()
@@ -92,7 +95,10 @@ export function createHerd(seed: number | string = 1) {
   }
 }
 
-/** Timers of the same millisecond fire together. The virtual clock lets promises settle after each, which is slow. */
+/**
+ * Batches timers that are due in the same millisecond, because the virtual clock is slow to settle promises
+ * after each timer.
+ */
 function inBatches(clock: VirtualClock): VirtualClock {
   const batches = new Map<number, Set<() => void>>()
   const after: Clock['after'] = (delayMs, fire) => {

@@ -1,4 +1,7 @@
-/** Gives one member frames from peers that know the secret: well-formed nonsense, the same with changed bytes, and noise. */
+/**
+ * Fuzzes one gossip member with frames from authenticated peers: well-formed random frames, the same with a
+ * corrupted byte, and random bytes.
+ */
 import assert from 'node:assert/strict'
 import { faultCode } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
@@ -26,12 +29,16 @@ const CAPS = {
   ...{ active: PEER_OPTIONS.activeMax, passive: PEER_OPTIONS.passiveMax, trees: TREE_OPTIONS.treesMax },
   ...{ ids: TREE_OPTIONS.idsMax, payloads: TREE_OPTIONS.payloadsMax, missing: TREE_OPTIONS.missingMax },
   members: gossipLimits.membersMax.value,
-  // The member's own facts are never refused.
+  // The member's own facts are exempt from the limit.
   factBytes: FACTS_BYTES_MAX + 8_192,
   connections: CONNECTIONS_MAX,
 }
 
-/** Returns the frames that the decoder passed, and the largest size of each table. Throws what the member throws. */
+/**
+ * Sends `frames` fuzzed frames to a new member, and rethrows anything that the member throws.
+ *
+ * @returns the number of frames that decoded, and the peak size of each table
+ */
 export async function attack(
   frames: number,
   seed: number,
@@ -39,7 +46,8 @@ export async function attack(
 ): Promise<Record<string, number>> {
   const { clock, random, start } = createHerd(seed)
   const { member, stop } = await start(0)
-  // Its peers would end their links to a member that passed on something malformed.
+  // Check a sample of outgoing frames too: real peers would disconnect a member that forwards a malformed
+  // one.
   const send = member.links.send.bind(member.links)
   member.links.send = (peer, frame) =>
     send(peer, random.chance(0.1) ? decodeFrame(encodeFrame(frame)) : frame)
@@ -55,7 +63,7 @@ export async function attack(
     }
     if (sent % FRAMES_PER_TICK !== 0 && sent < frames) continue
     for (const [name, size] of Object.entries(sizesOf(member))) {
-      assert.ok(size <= CAPS[name as keyof typeof CAPS], `${name} has grown to ${size}`)
+      assert.ok(size <= CAPS[name as keyof typeof CAPS], `${name} exceeds its limit with ${size}`)
       most[name] = Math.max(most[name] ?? 0, size)
     }
     await clock.advance(200)
@@ -101,7 +109,7 @@ function drawing({ pick, between, chance, bytes }: Prng) {
   const entry = (): Entry => ({
     ...{ owner: peer(), incarnation: number(), upMs: number() },
     facts: {
-      card: fact({
+      record: fact({
         name: id(),
         role: pick(['replica', 'master']),
         link: peer(),
@@ -112,7 +120,7 @@ function drawing({ pick, between, chance, bytes }: Prng) {
       }),
       ...(chance(0.1) && {
         trend: fact({ methods: ranking(), contracts: ranking(), sketch: 'zz0' }),
-        pulse: fact({ load: number() }),
+        report: fact({ load: number() }),
       }),
     },
   })
@@ -132,9 +140,9 @@ function drawing({ pick, between, chance, bytes }: Prng) {
   const requests: (() => Request)[] = [
     () => ({ kind: 'scan', work: pick(['probe', 'copy', 'genesis', 'state']) }),
     () => ({ kind: 'genesis', hash: `0x${'0'.repeat(64)}`, from: number() }),
-    () => ({ kind: 'stateSlot', wish: pick(['hold', 'release']) }),
+    () => ({ kind: 'stateSlot', action: pick(['hold', 'release']) }),
     () => ({ kind: 'set', ...setting() }),
-    () => ({ kind: 'pulse' }),
+    () => ({ kind: 'report' }),
   ]
   const usual: (() => Frame)[] = [
     () => ({ kind: pick(['reject', 'keepAlive', 'behind'] as const) }),
@@ -150,9 +158,9 @@ function drawing({ pick, between, chance, bytes }: Prng) {
       chance(0.5)
         ? { kind: 'result', id: number(), result: null }
         : { kind: 'refusal', id: number(), why: '' },
-    () => ({ kind: 'answer', id: id(), pulse: { head: number() } }),
+    () => ({ kind: 'answer', id: id(), report: { head: number() } }),
   ]
-  /** Each of these walks a full table. */
+  /** Frames that scan a full table, and are therefore sent rarely. */
   const dear: (() => Frame)[] = [
     () => ({ kind: pick(['join', 'accept', 'disconnect'] as const) }),
     () => ({ kind: 'forwardJoin', joiner: peer(), ttl: number() }),

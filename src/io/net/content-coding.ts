@@ -1,7 +1,9 @@
 /**
- * Wraps a handler and compresses its answers in a coding that the client accepts (RFC 9110 §8.4, §12.5.3). A
- * long, complete answer is compressed before it is sent. So its length is known, and its memory is free while
- * the client reads. A stream is compressed as it is produced.
+ * HTTP middleware that compresses responses with a content coding that the client accepts (RFC 9110 §8.4,
+ * §12.5.3).
+ *
+ * A large buffered response is compressed before it is sent, so its length is known and its memory is freed
+ * while the client reads. A streamed response is compressed as it is produced.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { Parts } from '#lib/bytes.ts'
@@ -16,9 +18,9 @@ import {
 } from './http.ts'
 
 export interface ContentCoder {
-  /** Names of codings, the preferred one first. */
+  /** Supported content codings, in order of preference. */
   readonly codings: readonly string[]
-  /** Compresses `source` while the result is read. What came before a pause of the source is sent in that pause. */
+  /** Compresses `source` as the result is read. Output is flushed whenever the source pauses. */
   encode(coding: string, source: ByteStream): ByteStream
 }
 
@@ -26,8 +28,10 @@ type Headers = HttpResponse['headers']
 type Answer = HttpResponse | HttpUpgrade
 
 /**
- * @param bytesMin shorter answers are sent as they are
- * @param wholeMax compression is skipped while this many complete answers are being compressed
+ * Wraps `handler` so that its responses are compressed according to the request's `Accept-Encoding`.
+ *
+ * @param bytesMin shorter responses are sent uncompressed
+ * @param concurrencyMax compression is skipped while this many buffered responses are being compressed
  */
 export function compressAnswers(
   handler: HttpHandler<Answer>,
@@ -38,7 +42,8 @@ export function compressAnswers(
   }: { readonly coder: ContentCoder; readonly bytesMin: number; readonly wholeMax: number },
 ): HttpHandler<Answer> {
   let running = 0
-  // Answers at one block share their headers, and a server keeps their text by that identity.
+  // Responses for the same block share one headers object, and the server caches the rendered text by
+  // identity.
   let last: { readonly given: Headers; readonly made: Headers } | undefined
   const varying = (given: Headers): Headers => {
     if (last?.given !== given) last = { given, made: { ...given, vary: 'Accept-Encoding' } }
@@ -67,7 +72,7 @@ function isShort(body: HttpResponse['body'], bytesMin: number): boolean {
 
 const PLAIN: ContentCoder = { codings: [], encode: (_, source) => source }
 
-/** Others are compressed already, or are events, which must not wait. */
+/** Other types are either compressed already or are event streams, which must not be buffered. */
 const COMPRESSIBLE = /^(application\/(json|javascript)|image\/svg|text\/(?!event-stream))/
 
 function compressed(
@@ -112,7 +117,7 @@ function onceStreamed(parts: Parts): ByteStream {
   }
 }
 
-/** The first of `codings` that the field names without a weight of 0. `*` is taken for none. */
+/** Returns the first of `codings` that `Accept-Encoding` lists with a non-zero weight. `*` is ignored. */
 function acceptedCoding(field: string, codings: readonly string[]): string | undefined {
   const accepted = field
     .toLowerCase()

@@ -1,4 +1,4 @@
-/** What every HttpServer promises of answers that are made while they are read, and of connections that leave HTTP. */
+/** Contract tests for every HttpServer: streamed responses and protocol upgrades. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ByteStream } from '#lib/byte-stream.ts'
@@ -15,13 +15,13 @@ import {
 import type { ExchangeRequest, HttpExchange } from './http-exchange.ts'
 import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
 
-/** A server with a client beside it, in real or in simulated time. */
+/** A server and a client, in real or simulated time. */
 export interface ExchangeRig {
   readonly server: HttpServer
-  /** Port 0 where the system chooses one. */
+  /** 0 lets the operating system choose the port. */
   readonly port: number
   open(listener: HttpListener, request: ExchangeRequest): Promise<HttpExchange>
-  /** Long enough for all that is under way between the two. */
+  /** Waits until all in-flight traffic between client and server has been delivered. */
   settle(): Promise<void>
   close(): void
 }
@@ -58,7 +58,7 @@ export function httpExchangeContract(
   streams(scenario)
   if (upgrades === 'upgrades') upgraded(scenario)
   else
-    scenario('an upgrade is answered for with 501', upgradeTo(echo), async ({ ask }) => {
+    scenario('an upgrade response is replaced by 501', upgradeTo(echo), async ({ ask }) => {
       assert.equal((await ask({ headers: { 'x-forced': 'yes' } })).status, 501)
     })
 }
@@ -69,7 +69,7 @@ function streams(scenario: Scenario): void {
   const parts: readonly Parts[] = [['é', utf8('b')], [], [''], [new Uint8Array(100_000).fill(X)], ['end']]
   for (const how of ['at once', 'later'] as const)
     scenario(
-      `a stream whose parts are there ${how} arrives whole`,
+      `a stream whose parts are ready ${how} is delivered in full`,
       () => plain(streamOf(parts, how)),
       async ({ ask, broken }) => {
         const answer = await ask()
@@ -82,7 +82,7 @@ function streams(scenario: Scenario): void {
   {
     const stream = endless()
     scenario(
-      'a stream makes no more than its client takes',
+      'a stream is produced no faster than the client reads',
       () => plain(stream),
       async ({ ask, rig }) => {
         const answer = await ask()
@@ -100,7 +100,7 @@ function streams(scenario: Scenario): void {
     const stream = endless()
     let taken = 0
     scenario(
-      `a stream is cancelled once where ${method === 'HEAD' ? 'only the head is asked for' : 'the listener cuts'}`,
+      `a stream is cancelled once when ${method === 'HEAD' ? 'the method is HEAD' : 'the listener closes'}`,
       () => ({ ...plain(stream), taken: () => taken++ }),
       async ({ ask, listener, rig }) => {
         const answer = await ask({ method })
@@ -114,19 +114,19 @@ function streams(scenario: Scenario): void {
   }
 
   scenario(
-    'a client can tell a stream that breaks off from one that ends',
-    () => plain(streamOf([['half'], new Error('the disk is gone')], 'later')),
+    'a client can distinguish a failed stream from a complete one',
+    () => plain(streamOf([['half'], new Error('disk failure')], 'later')),
     async ({ ask, broken }) => {
       const answer = await ask()
       assert.equal(fromUtf8((await answer.read()) as Uint8Array), 'half')
       await assert.rejects(answer.read())
-      assert.match(String(broken), /the disk is gone/)
+      assert.match(String(broken), /disk failure/)
     },
   )
 
   scenario(
-    'a stream that breaks before its first bytes is an answer of its own',
-    () => plain(streamOf([new Error('the disk is gone')], 'at once')),
+    'a stream that fails before its first bytes becomes an error response',
+    () => plain(streamOf([new Error('disk failure')], 'at once')),
     async ({ ask, broken }) => {
       assert.equal((await ask()).status, 500)
       assert.equal(broken.length, 1)
@@ -135,7 +135,7 @@ function streams(scenario: Scenario): void {
 }
 
 function upgraded(scenario: Scenario): void {
-  scenario('an upgraded connection carries bytes both ways', upgradeTo(echo), async ({ ask }) => {
+  scenario('an upgraded connection carries bytes in both directions', upgradeTo(echo), async ({ ask }) => {
     const client = await ask({ headers: ASKS })
     assert.deepEqual([client.status, client.headers['upgrade']], [101, 'echo'])
     for (const text of ['one', 'two']) {
@@ -148,7 +148,7 @@ function upgraded(scenario: Scenario): void {
   })
 
   scenario(
-    'an offer that the handler ignores is an ordinary request',
+    'an upgrade offer that the handler ignores is served as an ordinary request',
     () => plain('x'),
     async ({ ask }) => {
       const answer = await ask({ headers: ASKS })
@@ -156,7 +156,7 @@ function upgraded(scenario: Scenario): void {
     },
   )
 
-  scenario('a client that offers no upgrade gets none', upgradeTo(echo), async ({ ask }) => {
+  scenario('a connection is not upgraded unless the client offers it', upgradeTo(echo), async ({ ask }) => {
     assert.equal((await ask({ headers: { 'x-forced': 'yes' } })).status, 500)
   })
 
@@ -164,7 +164,7 @@ function upgraded(scenario: Scenario): void {
     const told: string[] = []
     const owner = recorder(told)
     scenario(
-      'the owner is told when the listener drains, and once when all is over',
+      'the socket owner is notified when the listener drains, and once on close',
       upgradeTo(owner),
       async (running) => {
         const client = await running.ask({ headers: ASKS })
@@ -178,12 +178,16 @@ function upgraded(scenario: Scenario): void {
 
   {
     const told: string[] = []
-    scenario('an owner hears that its client left', upgradeTo(recorder(told)), async ({ ask, rig }) => {
-      const client = await ask({ headers: ASKS })
-      client.leave()
-      await rig.settle()
-      assert.deepEqual(told, ['closed'])
-    })
+    scenario(
+      'the socket owner is notified when the client disconnects',
+      upgradeTo(recorder(told)),
+      async ({ ask, rig }) => {
+        const client = await ask({ headers: ASKS })
+        client.leave()
+        await rig.settle()
+        assert.deepEqual(told, ['closed'])
+      },
+    )
   }
 
   {
@@ -196,7 +200,7 @@ function upgraded(scenario: Scenario): void {
       return { ...recorder(told)(socket), onBytes: write, onRoom: write }
     }
     scenario(
-      'an owner that writes is held back until its client takes',
+      'writes to an upgraded socket report backpressure until the client reads',
       upgradeTo(flood),
       async (running) => {
         const client = await running.ask({ headers: ASKS })
@@ -209,7 +213,7 @@ function upgraded(scenario: Scenario): void {
   }
 
   scenario(
-    'a fault of an owner costs its connection and no other',
+    'an exception in the socket owner closes only its own connection',
     upgradeTo((socket) => ({
       ...echo(socket),
       onBytes() {
@@ -231,14 +235,14 @@ function upgraded(scenario: Scenario): void {
 const X = 'x'.charCodeAt(0)
 const SETTLES_MAX = 10
 
-/** The count at which a writer stops. The buffers of the system fill first, at a pace of their own. */
+/** Returns the count at which a writer stalls. The socket buffers fill first, at their own pace. */
 async function standstillOf(count: () => number, rig: ExchangeRig): Promise<number> {
   for (let settles = 0; settles < SETTLES_MAX; settles++) {
     const before = count()
     await rig.settle()
     if (before > 0 && count() === before) return before
   }
-  assert.fail('the writer goes on, though its client reads nothing')
+  assert.fail('the writer continues although the client reads nothing')
 }
 
 function upgradeTo(upgrade: HttpUpgrade['upgrade']): Handler {
@@ -270,7 +274,7 @@ function recorder(told: string[]): (socket: UpgradedSocket) => SocketOwner {
   })
 }
 
-/** An error is where it breaks off. */
+/** Creates a stream of these parts. An Error among them makes the stream fail at that point. */
 function streamOf(parts: readonly (Parts | Error)[], how: 'at once' | 'later'): ByteStream {
   const left = parts.values()
   const next = (): Parts | undefined => {
@@ -280,7 +284,7 @@ function streamOf(parts: readonly (Parts | Error)[], how: 'at once' | 'later'): 
   }
   return {
     next: how === 'at once' ? next : async () => next(),
-    cancel: () => assert.fail('a stream that is read to its end is not cancelled'),
+    cancel: () => assert.fail('a fully read stream must not be cancelled'),
   }
 }
 

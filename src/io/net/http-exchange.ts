@@ -1,12 +1,17 @@
-/** One request whose client reads the answer at its own pace, and may go on in another protocol. */
+/**
+ * The client side of one HTTP request. The client reads the response at its own pace and may continue in
+ * another protocol after an upgrade.
+ */
 export interface HttpExchange {
   readonly status: number
   readonly headers: Readonly<Record<string, string | undefined>>
-  /** The next bytes, undefined at the end. One call at a time. Rejects where the answer breaks off. */
+  /**
+   * Reads the next bytes, or undefined at the end. One call at a time. Rejects if the response is aborted.
+   */
   read(): Promise<Uint8Array | undefined>
-  /** After an upgrade. */
+  /** Sends bytes on an upgraded connection. */
   send(bytes: Uint8Array): void
-  /** Ends the connection at once. */
+  /** Closes the connection immediately. */
   leave(): void
 }
 

@@ -1,6 +1,6 @@
 /**
- * The contract of every HttpServer for admission and shutdown: its gate, borrowed bodies, its port and
- * closing.
+ * Contract tests for every HttpServer: admission through the gate, release of response bodies, port binding
+ * and shutdown.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -15,7 +15,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
   const listen = (handler: HttpHandler, options: { port?: number } = {}): Promise<HttpListener> =>
     create().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1_000, ...options }, handler)
 
-  test(`${name}: who is refused at the gate reaches no handler, whatever the body; who is let in leaves once`, async () => {
+  test(`${name}: a request that the gate rejects reaches no handler; an admitted one leaves the gate once`, async () => {
     const seen: string[] = []
     const release = Promise.withResolvers<void>()
     const inside = Promise.withResolvers<void>()
@@ -34,7 +34,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     const options = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, gate }
     const server = await create().listen(options, async (request) => {
       const { target } = request
-      seen.push(heads.has(request) ? target : 'a copy of what the gate saw')
+      seen.push(heads.has(request) ? target : 'a copy of the object that the gate received')
       if (target !== '/gone') return plain('in')
       inside.resolve()
       await release.promise
@@ -56,7 +56,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     assert.deepEqual(seen, ['/yes', 'left /yes', '/gone', 'left /gone'])
   })
 
-  test(`${name}: a body without a length is refused where the gate finds it too long`, async () => {
+  test(`${name}: the gate can reject a chunked body as it grows`, async () => {
     const asked: number[] = []
     const gate: HttpGate = {
       enter: () => undefined,
@@ -83,7 +83,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     await server.close({ graceMs: 0 })
   })
 
-  test(`${name}: a body is given back once, and what is done with its bytes then changes no answer`, async () => {
+  test(`${name}: a body is released once, and reusing its bytes does not affect the response`, async () => {
     const back: string[] = []
     const all = Promise.withResolvers<void>()
     const server = await listen(({ target }) => {
@@ -110,7 +110,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     await server.close({ graceMs: 0 })
   })
 
-  test(`${name}: a body is given back where its client does not take it`, async () => {
+  test(`${name}: a body is released even if the client never reads it`, async () => {
     const back = Promise.withResolvers<void>()
     const server = await listen(() => ({ ...plain(new Uint8Array(30_000_000)), taken: back.resolve }))
     const client = converse(server.port)
@@ -120,7 +120,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     await server.close({ graceMs: 0 })
   })
 
-  test(`${name}: a handler hears that its answer was sent, and hears nothing where the client left before`, async () => {
+  test(`${name}: sent is called after delivery, and not if the client disconnects first`, async () => {
     const sent: string[] = []
     const all = Promise.withResolvers<void>()
     const back = Promise.withResolvers<void>()
@@ -140,7 +140,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     assert.deepEqual(sent, ['/small', '/large'])
   })
 
-  test(`${name}: a port that is taken is an error that names it`, async () => {
+  test(`${name}: listen fails with an error that names a port in use`, async () => {
     const taken = await listen(() => plain(''))
     await assert.rejects(
       listen(() => plain(''), { port: taken.port }),
@@ -150,7 +150,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     await taken.close({ graceMs: 0 })
   })
 
-  test(`${name}: several listeners share a port where each asks for it`, async () => {
+  test(`${name}: several listeners share a port with reusePort`, async () => {
     const options = { host: '127.0.0.1', bodyBytesMax: 1, shared: 'reusePort' } as const
     const first = await create().listen({ ...options, port: 0 }, () => plain('first'))
     const second = await create().listen({ ...options, port: first.port }, () => plain('second'))
@@ -160,7 +160,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     await second.close({ graceMs: 0 })
   })
 
-  test(`${name}: closing lets an open request end, and cuts what does not`, async () => {
+  test(`${name}: close lets in-flight requests finish and aborts those that do not`, async () => {
     const release = Promise.withResolvers<void>()
     const reached = Promise.withResolvers<void>()
     let inside = 0
@@ -181,7 +181,7 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     await closed
   })
 
-  test(`${name}: while it closes, a request on an idle connection is answered as its last`, async () => {
+  test(`${name}: during shutdown an idle connection is served one last request`, async () => {
     const server = await listen(() => plain('x'))
     const client = converse(server.port)
     client.send(`GET / HTTP/1.1\r\n${HOST}\r\n`)

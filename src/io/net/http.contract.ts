@@ -1,4 +1,7 @@
-/** What every HttpServer promises of requests and their answers; run against our own server and node:http. What ours refuses beyond that is in its attack tests. */
+/**
+ * Contract tests for every HttpServer: requests and responses. They run against Drover's own server and
+ * node:http. The additional input that Drover's server rejects is covered in `attack.test.ts`.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { utf8 } from '#lib/bytes.ts'
@@ -32,7 +35,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   }
 
   scenario(
-    'a request reaches the handler whole, and its answer comes back',
+    'the handler receives the full request and the client receives its response',
     ({ method, target, headers, body }) =>
       plain(`${method} ${target} ${headers['x-mine']} ${new TextDecoder().decode(body)} é`, 201),
     async (_port, url) => {
@@ -46,7 +49,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
     },
   )
 
-  test(`${name}: a handler is told who asks, in one spelling whatever the socket`, async () => {
+  test(`${name}: the handler receives the remote address in one form for any socket type`, async () => {
     for (const host of ['::', '127.0.0.1']) {
       const listener = await listen(({ remote }) => plain(remote), { host })
       assert.equal(await (await fetch(`http://127.0.0.1:${listener.port}`)).text(), '127.0.0.1')
@@ -55,7 +58,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   })
 
   scenario(
-    'a body in pieces arrives as one, and bytes go back as they are',
+    'a fragmented body is reassembled, and binary responses are unchanged',
     ({ body }) => plain(body),
     async (_port, url) => {
       const response = await fetch(url, streaming('one ', 'two ', 'three'))
@@ -70,7 +73,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
     const bytes = Uint8Array.from({ length: size }, (_, i) => (i * 31) & 255)
     const text = 'é€🐑x'.repeat(size / 10)
     scenario(
-      `a ${kind} answer arrives exactly, as bytes, as text and in parts`,
+      `a ${kind} response is delivered exactly, as bytes, as text and in parts`,
       ({ target }) => plain({ '/bytes': bytes, '/parts': ['é', utf8(text), '', text, 'x'] }[target] ?? text),
       async (_port, url) => {
         for (let i = 0; i < 2; i++) {
@@ -86,7 +89,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   {
     let reached = 0
     scenario(
-      'a body over the limit is refused as geth refuses it, whether its length is said or not',
+      "an oversized body gets geth's error, with or without Content-Length",
       () => {
         reached++
         return plain('')
@@ -105,7 +108,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   }
 
   scenario(
-    'a client that sends a body far over the limit to its end hears why it was refused',
+    'a client that uploads all of a far oversized body still receives the error response',
     () => plain(''),
     async (port) => {
       const client = converse(port)
@@ -120,7 +123,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   )
 
   scenario(
-    'a handler that throws or rejects fails its own request and no other',
+    'a handler that throws or rejects fails only its own request',
     ({ target }) => {
       if (target === '/throws') throw new Error('a bug')
       return target === '/rejects' ? Promise.reject(new Error('a bug')) : plain('good')
@@ -146,7 +149,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   )
 
   scenario(
-    'requests sent together are answered in their order, whichever is ready first',
+    'pipelined requests get their responses in request order',
     async ({ target }) => {
       if (target === '/0') await new Promise((resolve) => setImmediate(resolve))
       return plain(target)
@@ -165,7 +168,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   )
 
   scenario(
-    'who asks whether to go on is told so, and answered when the body is there',
+    'Expect: 100-continue gets an interim response, then the final one after the body',
     ({ body }) => plain(body),
     async (port) => {
       const client = converse(port)
@@ -178,7 +181,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   )
 
   scenario(
-    'HEAD has the head of GET and no body',
+    'HEAD returns the headers of GET without a body',
     () => plain('four'),
     async (port) => {
       const client = converse(port, { bodiless: true })
@@ -196,7 +199,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   )
 
   scenario(
-    'an answer without content says no length and keeps the connection',
+    'a no-content response omits Content-Length and keeps the connection open',
     () => ({ status: 204, headers: {}, body: '' }),
     async (port) => {
       const client = converse(port)
@@ -208,7 +211,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   )
 
   scenario(
-    'HTTP/1.0 ends with its answer unless it asks to stay, HTTP/1.1 the other way round',
+    'HTTP/1.0 closes and HTTP/1.1 keeps alive, unless the request says otherwise',
     () => plain('x'),
     async (port) => {
       const ended = async (version: string, connection: string): Promise<boolean> => {
@@ -234,7 +237,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   )
 
   scenario(
-    'of an absolute target the handler sees the path',
+    'the handler receives only the path of an absolute target',
     ({ target }) => plain(target),
     async (port) => {
       const client = converse(port)
@@ -251,7 +254,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
     const aborted = Promise.withResolvers<unknown>()
     const reached = Promise.withResolvers<void>()
     scenario(
-      'a client that goes away aborts its request',
+      'a client disconnect aborts the request signal',
       ({ signal }) => {
         signal.addEventListener('abort', () => aborted.resolve(signal.reason))
         reached.resolve()
@@ -271,7 +274,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   {
     const signals: AbortSignal[] = []
     scenario(
-      'an answered request is not aborted when its connection ends later',
+      'a completed request is not aborted when its connection closes later',
       ({ signal, target }) => {
         signals.push(signal)
         return plain(target)
@@ -291,7 +294,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   }
 }
 
-/** A body whose length is not said. */
+/** Creates a request body without a Content-Length. */
 function streaming(...pieces: readonly string[]): RequestInit {
   const body = new ReadableStream({
     start(controller) {

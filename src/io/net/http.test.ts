@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { collectBody, offersUpgrade, wholeBody } from './http.ts'
 
-test('a body is the same bytes, whole or as a stream', async () => {
+test('buffered and streamed bodies yield the same bytes', async () => {
   const parts = [['é', new Uint8Array([98])], [], ['c']]
   const left = parts.values()
   const stream = { next: async () => left.next().value, cancel() {} }
@@ -11,7 +11,7 @@ test('a body is the same bytes, whole or as a stream', async () => {
   assert.equal(fromUtf8(wholeBody({ body: parts.flat() })), 'ébc')
 })
 
-test('an upgrade is offered by two headers together, in any case and among others', () => {
+test('offersUpgrade requires both headers, case-insensitively and within lists', () => {
   const offers = (headers: Record<string, string>): boolean => offersUpgrade({ headers }, 'websocket')
   assert.equal(offers({ connection: 'keep-alive, Upgrade', upgrade: 'h2c, WebSocket' }), true)
   assert.equal(offers({ upgrade: 'websocket' }), false)

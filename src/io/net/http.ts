@@ -1,4 +1,7 @@
-/** HTTP as a server and as a client. Bodies of requests are whole byte arrays with a limit; headers are lower-case. */
+/**
+ * Interfaces and helpers for HTTP servers and clients. Request bodies are fully buffered, up to a limit.
+ * Header names are lower case.
+ */
 import { assert } from '#lib/assert.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { concatBytes, joinParts, type Parts, utf8 } from '#lib/bytes.ts'
@@ -6,7 +9,11 @@ import { Fault } from '#lib/fault.ts'
 import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
 
 export interface HttpServer {
-  /** @throws Fault net/port-in-use, net/refused */
+  /**
+   * Starts listening and passes each request to `handler`.
+   *
+   * @throws Fault net/port-in-use, net/refused
+   */
   listen(
     options: {
       readonly host: string
@@ -16,14 +23,17 @@ export interface HttpServer {
       /** Serves HTTPS. */
       readonly certificate?: ServerCertificate | undefined
       readonly gate?: HttpGate
-      /** Called with the cause when a stream breaks off or the owner of an upgraded connection throws: for a log and a meter. */
+      /**
+       * Called when a response stream fails or the owner of an upgraded connection throws. For logs and
+       * metrics.
+       */
       readonly onBroken?: (cause: unknown) => void
     },
     handler: HttpHandler<HttpResponse | HttpUpgrade>,
   ): Promise<HttpListener>
 }
 
-/** Both as PEM. */
+/** A TLS certificate and its private key, both in PEM. */
 export interface ServerCertificate {
   readonly cert: string
   readonly key: string
@@ -37,28 +47,41 @@ export interface HttpRequest {
   readonly target: string
   readonly headers: Readonly<Record<string, string | undefined>>
   readonly body: Uint8Array
-  /** The peer's IP address, an IPv4 one without the `::ffff:` of a dual-stack socket; empty where it has gone already. */
+  /**
+   * The peer's IP address, without the `::ffff:` prefix of IPv4-mapped addresses. Empty if the peer has
+   * already disconnected.
+   */
   readonly remote: string
-  /** Aborted when the client goes away. */
+  /** Aborted when the client disconnects. */
   readonly signal: AbortSignal
 }
 
-/** What is known of a request before its body is read. */
+/** The fields of a request that are available before its body is read. */
 export type HttpHead = Pick<HttpRequest, 'method' | 'target' | 'headers' | 'remote'>
 
-/** Stands before a server. A request that it refuses costs no body and no work. */
+/**
+ * Admission control for a server. It runs before the body is read, so a rejected request costs almost
+ * nothing.
+ */
 export interface HttpGate {
   /**
-   * Undefined lets the request in, and the handler gets this same object as its request. A response is sent at once, and
-   * the body is not read.
+   * Decides whether to admit a request.
+   *
+   * @returns undefined to admit it; the handler then receives this same object as its request. A response
+   *   rejects it: it is sent immediately and the body is not read.
    */
   enter(head: HttpHead): HttpResponse<WholeBody> | undefined
   /**
-   * Asked while a body without a length arrives. @param bodyBytes what has arrived up to now. A response is sent at once,
-   * and the rest of the body is not read.
+   * Called as a body without a Content-Length arrives.
+   *
+   * @param bodyBytes the bytes received so far
+   * @returns a response to reject the request. It is sent immediately and the rest of the body is not read.
    */
   grown?(head: HttpHead, bodyBytes: number): HttpResponse<WholeBody> | undefined
-  /** Once for each request that was let in, with the same `head`: its answer has been taken by its client, or the client is gone. */
+  /**
+   * Called once for each admitted request, with the same `head`, when its response has been sent or the
+   * client has disconnected.
+   */
   left(head: HttpHead): void
 }
 
@@ -68,8 +91,9 @@ export interface HttpResponse<Body = WholeBody | ByteStream> {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
   /**
-   * A stream is sent while it is made. The server asks for the next parts when the client has taken the former ones, and cancels the
-   * stream when the client goes away. A stream that breaks before its first bytes becomes a 500; later, the client sees the answer break.
+   * A stream is sent as it is produced. The server requests the next parts once the client has consumed the
+   * previous ones, and cancels the stream if the client disconnects. A stream that fails before its first
+   * bytes becomes a 500; a later failure aborts the response.
    */
   readonly body: Body
   /**
@@ -85,20 +109,27 @@ export interface HttpResponse<Body = WholeBody | ByteStream> {
 }
 
 /**
- * The answer to a request that offers another protocol: the connection leaves HTTP and gets a new owner. It still counts among the
- * listener's connections. For the gate, the request leaves with this answer, and the owner limits what happens on the socket.
+ * A response that switches protocols and hands the connection to a new owner. The connection still counts
+ * towards the listener's limit. The request leaves the gate with this response, so the owner must limit the
+ * traffic on the socket itself.
  */
 export interface HttpUpgrade {
   readonly status: 101
-  /** Without `connection` and `upgrade`, which the server adds. */
+  /** Excludes `connection` and `upgrade`, which the server adds. */
   readonly headers: Readonly<Record<string, string>>
-  /** One of the protocols that the request offers, see {@link offersUpgrade}; to any other request the answer is a 500. */
+  /**
+   * Must be a protocol that the request offers (see {@link offersUpgrade}). Otherwise the server responds
+   * with 500.
+   */
   readonly protocol: string
-  /** Called once, behind the head of the answer. */
+  /** Called once, after the response head has been written. */
   readonly upgrade: (socket: UpgradedSocket) => SocketOwner
 }
 
-/** Whether the client would go on in this protocol. A handler may ignore the offer and answer as to any request. */
+/**
+ * Returns true if the request offers an upgrade to `protocol`. A handler may ignore the offer and respond
+ * normally.
+ */
 export function offersUpgrade({ headers }: Pick<HttpHead, 'headers'>, protocol: string): boolean {
   const has = (list: string | undefined, item: string): boolean =>
     list !== undefined &&
@@ -109,20 +140,22 @@ export function offersUpgrade({ headers }: Pick<HttpHead, 'headers'>, protocol: 
   return has(headers['connection'], 'upgrade') && has(headers['upgrade'], protocol.toLowerCase())
 }
 
+/** Returns true if the body is streamed rather than buffered. */
 export function isStream(body: HttpResponse['body']): body is ByteStream {
   return typeof body === 'object' && 'next' in body
 }
 
-/** In one piece. A stream has to be collected instead. */
+/** Returns a buffered body as one array. Use {@link collectBody} if the body may be a stream. */
 export function wholeBody({ body }: Pick<HttpResponse, 'body'>): Uint8Array {
-  assert(!isStream(body), 'a body that is a stream is collected')
+  assert(!isStream(body), 'a streamed body must be read with collectBody')
   if (typeof body === 'string') return utf8(body)
   return body instanceof Uint8Array ? body : joinParts(body)
 }
 
 /**
- * In one piece, a stream too.
- * @throws Fault net/response-too-large above `bytesMax`, and what the stream throws where it breaks off
+ * Reads a buffered or streamed body into one array.
+ *
+ * @throws Fault net/response-too-large if a stream exceeds `bytesMax`, or the error of a failed stream
  */
 export async function collectBody(
   { body }: Pick<HttpResponse, 'body'>,
@@ -139,14 +172,14 @@ export async function collectBody(
     pieces.push(piece)
     if (length <= bytesMax) continue
     body.cancel()
-    throw new Fault('net/response-too-large', `an answer has more than ${bytesMax} bytes`, { bytesMax })
+    throw new Fault('net/response-too-large', `response exceeds ${bytesMax} bytes`, { bytesMax })
   }
 }
 
 export interface HttpListener {
   readonly host: string
   readonly port: number
-  /** New connections of a listener with HTTPS get this certificate. */
+  /** Replaces the certificate of an HTTPS listener for new connections. */
   renew?(certificate: ServerCertificate): void
   /**
    * Stops accepting connections, gives open requests `graceMs` to finish, and then disconnects them. Idle
@@ -157,7 +190,11 @@ export interface HttpListener {
 }
 
 export interface HttpClient {
-  /** @throws Fault net/unreachable, net/timeout, net/response-too-large */
+  /**
+   * Sends a request and buffers its response.
+   *
+   * @throws Fault net/unreachable, net/timeout, net/response-too-large
+   */
   request(
     url: string,
     options: {
@@ -175,7 +212,7 @@ export interface HttpClient {
   }>
 }
 
-/** An answer in plain text. */
+/** Creates a `text/plain` response. */
 export function plain(status: number, body: string): HttpResponse<string> {
   return { status, headers: { 'content-type': 'text/plain' }, body }
 }

@@ -1,22 +1,27 @@
-/**
- * Reads a ByteStream for a real or simulated server. It reads the next parts only when the client has taken
- * the previous ones. It reports the end or a failure once, and nothing after cancellation.
- */
+/** Pumps a ByteStream to an HTTP client with backpressure, for real and simulated servers. */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { Parts } from '#lib/bytes.ts'
 
-/** The way of the bytes to one client. */
+/** The destination of a stream: one client's response. */
 export interface StreamSink {
-  /** Before the first bytes or the end: until then, another answer could still be sent. */
+  /** Called before the first bytes or the end. Until then, the server can still send a different response. */
   begin(): void
-  /** @param taken called in a later turn, when the client has taken the parts */
+  /**
+   * Writes parts.
+   *
+   * @param taken to be called asynchronously, once the client has consumed the parts
+   */
   send(parts: Parts, taken: () => void): void
   end(): void
   broke(cause: unknown, begun: boolean): void
-  /** Once, before `end` and `broke` too: the stream is not read any more. */
+  /** Called once when the stream is no longer read, also before `end` and `broke`. */
   over(): void
 }
 
+/**
+ * Reads the next parts of a stream only after the sink has consumed the previous ones. Reports the end or a
+ * failure once, and neither after cancellation.
+ */
 export class StreamPump {
   readonly #stream: ByteStream
   readonly #sink: StreamSink
@@ -28,7 +33,7 @@ export class StreamPump {
     this.#sink = sink
   }
 
-  /** Asks for the next parts. */
+  /** Pulls the next parts from the stream. */
   readonly ask = (): void => {
     if (this.#over) return
     let next: ReturnType<ByteStream['next']>

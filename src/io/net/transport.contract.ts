@@ -1,4 +1,7 @@
-/** The contract of Transport, run for real sockets, for the transport in memory and for the simulated network. */
+/**
+ * Contract tests for Transport. They run against real sockets, the in-memory transport and the simulated
+ * network.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
@@ -8,7 +11,7 @@ import type { Connection, Transport } from './transport.ts'
 const SIZES = [0, 1, 3, 4, 5, 300, 0, 0, 65_535, 65_536, 70, 300_000, 2, 1_000_000, 9]
 
 interface Rig {
-  /** Of two processes. */
+  /** The transports of two processes. */
   readonly listening: Transport
   readonly calling: Transport
   readonly address: string
@@ -34,14 +37,14 @@ export function transportContract(name: string, open: () => Rig | Promise<Rig>):
     new Promise((resolve) => connection.onLost(resolve))
 
   scenario(
-    'a fault that a handler throws ends the connection, is its cause, and stops messages',
+    'a Fault from a handler closes the connection with that cause and stops delivery',
     async (near, far) => {
       const got: string[] = []
       const [nearLoss, farLoss] = [lossOf(near), lossOf(far)]
       near.onMessage(() => {})
       far.onMessage((message) => {
         got.push(fromUtf8(message))
-        if (got.length === 2) throw new Fault('test/nonsense', 'the second message is nonsense')
+        if (got.length === 2) throw new Fault('test/nonsense', 'the second message is invalid')
       })
       for (const text of ['a', 'b', 'c', 'd']) near.send(utf8(text))
       assert.equal(faultCode(await farLoss), 'test/nonsense')
@@ -49,7 +52,7 @@ export function transportContract(name: string, open: () => Rig | Promise<Rig>):
       assert.deepEqual(got, ['a', 'b'])
     },
   )
-  scenario('a handler that sets another handler gets no further message', async (near, far) => {
+  scenario('a replaced handler receives no further messages', async (near, far) => {
     const got: string[] = []
     const done = Promise.withResolvers<void>()
     far.onMessage((first) => {
@@ -65,7 +68,7 @@ export function transportContract(name: string, open: () => Rig | Promise<Rig>):
   })
   for (const bytes of ['lent', undefined] as const)
     scenario(
-      `a caller reads what ${bytes === 'lent' ? 'is lent to it' : 'it may keep'}, of any size and in parts`,
+      `a handler receives ${bytes === 'lent' ? 'borrowed' : 'owned'} messages of any size, also when sent in parts`,
       async (near, far) => {
         const messages = SIZES.map((length, seed) =>
           Uint8Array.from({ length }, (_, i) => (i * 7 + seed * 13) & 255),
@@ -86,7 +89,7 @@ export function transportContract(name: string, open: () => Rig | Promise<Rig>):
         assert.deepEqual(got, [...messages, ...messages, ...messages])
       },
     )
-  scenario('a message over the limit of its handler ends the connection', async (near, far) => {
+  scenario("a message over the handler's size limit closes the connection", async (near, far) => {
     const got: number[] = []
     const loss = lossOf(far)
     far.onMessage((message) => void got.push(message.length), undefined, 1_000)
@@ -94,7 +97,7 @@ export function transportContract(name: string, open: () => Rig | Promise<Rig>):
     assert.equal(faultCode(await loss), 'net/protocol')
     assert.deepEqual(got, [1_000])
   })
-  scenario('a queue drains when its bytes are taken, and when the connection is lost', async (near, far) => {
+  scenario('drained resolves when the queue is flushed or the connection is lost', async (near, far) => {
     far.onMessage(() => {})
     near.onMessage(() => {})
     near.send(new Uint8Array(3_000_000))

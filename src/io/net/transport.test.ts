@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { isLocal, losing } from './transport.ts'
 
-test('a bug in a handler is no loss of its connection: it goes on up', () => {
+test('guardHandler rethrows errors that are not Faults', () => {
   const handler = losing(
     () => assert.fail('a bug'),
     () => assert.fail('no fault was thrown'),
@@ -10,7 +10,7 @@ test('a bug in a handler is no loss of its connection: it goes on up', () => {
   assert.throws(() => handler(new Uint8Array()), /a bug/)
 })
 
-test('Unix sockets and loopback are local, all other addresses are not', () => {
+test('isLocal accepts only Unix sockets and loopback addresses', () => {
   for (const address of [
     'unix:/tmp/a',
     '127.0.0.1:1',

@@ -1,58 +1,85 @@
-/** Whole messages over a stream between processes: length-prefixed frames on TCP or a Unix socket, or the simulated network. */
+/**
+ * Message transport between processes: length-prefixed messages over TCP or a Unix socket, or the simulated
+ * network.
+ */
 import { Fault } from '#lib/fault.ts'
 
-/** The longest message of any connection. */
+/** The maximum size of a message on any connection. */
 export const MESSAGE_BYTES_MAX = 64 * 1024 * 1024
 
 export interface Transport {
-  /** Listens on `host:port` (port 0: any) or `unix:PATH`.
-   *  @throws Fault net/port-in-use, net/refused */
+  /**
+   * Listens on `host:port` (port 0 picks a free one) or `unix:PATH`.
+   *
+   * @throws Fault net/port-in-use, net/refused
+   */
   listen(address: string, onConnection: (connection: Connection) => void): Promise<Listener>
-  /** @throws Fault net/unreachable, door/tls */
+  /**
+   * Connects to `host:port` or `unix:PATH`.
+   *
+   * @throws Fault net/unreachable, door/tls
+   */
   connect(address: string, options: { readonly timeoutMs: number }): Promise<Connection>
 }
 
 export interface Listener {
-  /** The address for callers, with the real port in place of 0. */
+  /** The bound address, with the actual port in place of 0. */
   readonly address: string
-  /** Leaves the address and accepts no further connection; open connections stay. */
+  /** Releases the address and stops accepting connections. Open connections are not affected. */
   stopListening(): Promise<void>
   close(): Promise<void>
 }
 
-/** Messages arrive in order, once, or the connection is lost. Handlers are set right after it is made, before any message. */
+/**
+ * Delivers each message once and in order, or reports the connection as lost. Set the handlers as soon as the
+ * connection is established, before any message arrives.
+ */
 export interface Connection {
   readonly peer: string
   /**
-   * Queues one message (at most 64 MiB), in one part or in several that stand in a row; messages of one loop turn leave together. Parts
-   * must stay as they are: large ones are not copied. A message to a lost connection is dropped; onLost tells of the loss.
+   * Queues one message of at most 64 MiB, the concatenation of `parts`. Messages queued in the same event
+   * loop turn are written together. Large parts are not copied, so they must not be modified afterwards. A
+   * message on a lost connection is dropped; `onLost` reports the loss.
    */
   send(...parts: readonly Uint8Array[]): void
-  /** Sends the queued messages before the rest of this turn's work. A transport that holds none back may lack it. */
+  /**
+   * Writes the queued messages now instead of at the end of the turn. Optional for transports that do not
+   * buffer.
+   */
   flush?(): void
-  /** Bytes queued here and not yet taken by the operating system: for back-pressure. */
+  /** Returns the bytes that are queued but not yet accepted by the operating system, for backpressure. */
   queuedBytes(): number
-  /** Resolves when the operating system has taken all bytes that are queued now, or when the connection is lost. */
+  /**
+   * Resolves when the operating system has accepted all currently queued bytes, or the connection is lost.
+   */
   drained(): Promise<void>
   /**
-   * The last handler that was set gets each message. A fault that it throws ends the connection and is the cause of the loss; any other
-   * error is a bug and ends the process.
-   * @param bytes `lent`: the message is valid until the handler returns, and is overwritten then; otherwise the handler may keep it
-   * @param bytesMax a longer message ends the connection before any of it is stored
+   * Sets the message handler, replacing any previous one. If the handler throws a Fault, the connection
+   * closes with that cause. Any other error is a bug and terminates the process.
+   *
+   * @param bytes `lent`: the message is valid only until the handler returns, and is then overwritten.
+   *   Otherwise the handler may retain it.
+   * @param bytesMax a longer message closes the connection before any of it is buffered
    */
   onMessage(handler: (message: Uint8Array) => void, bytes?: 'lent', bytesMax?: number): void
-  /** Called once, however the connection ended, and never before onLost has returned. */
+  /** Sets a handler that is called once when the connection ends for any reason, and never synchronously. */
   onLost(handler: (cause: unknown) => void): void
-  /** Queued messages still leave, for a while. `dropQueued` frees their memory at once. */
+  /**
+   * Closes the connection. Queued messages are still sent for a limited time; `dropQueued` discards them
+   * immediately.
+   */
   close(how?: 'dropQueued'): void
 }
 
-/** True for an address (`host:port`, `unix:PATH`) that only processes of this machine reach. */
+/** Returns true if only processes on this machine can reach the address (`host:port` or `unix:PATH`). */
 export function isLocal(address: string): boolean {
   return address.startsWith('unix:') || /^(localhost|127(\.\d{1,3}){3}|::1|\[::1\]):\d+$/.test(address)
 }
 
-/** For transports without buffers of their own: overwrites a lent message after the handler, so that a test sees a handler that keeps it. */
+/**
+ * Wraps a handler so that each message is overwritten after the handler returns. Transports without a
+ * reusable buffer use it, so that tests catch a handler that retains a borrowed message.
+ */
 export function lending(handler: (message: Uint8Array) => void): (message: Uint8Array) => void {
   return (message) => {
     handler(message)
@@ -61,7 +88,10 @@ export function lending(handler: (message: Uint8Array) => void): (message: Uint8
 }
 const TAKEN_BACK = 0xdb
 
-/** Every transport passes its handlers through here: a fault goes to `lose`, and no further message reaches the handler. */
+/**
+ * Wraps a message handler so that a Fault is passed to `onFault` and no further messages are delivered. Other
+ * errors are rethrown. Every transport wraps its handlers with it.
+ */
 export function losing(
   handler: (message: Uint8Array) => void,
   lose: (fault: Fault) => void,
@@ -79,7 +109,11 @@ export function losing(
   }
 }
 
-/** What ends a connection whose peer announces a message over the limit. */
+/** Creates the Fault that closes a connection whose peer announces an oversized message. */
 export function tooLong(peer: string, bytes: number, bytesMax: number): Fault {
-  return new Fault('net/protocol', `${peer} sent a message of ${bytes} bytes, over ${bytesMax}`, { peer })
+  return new Fault(
+    'net/protocol',
+    `${peer} sent a message of ${bytes} bytes, over the limit of ${bytesMax}`,
+    { peer },
+  )
 }

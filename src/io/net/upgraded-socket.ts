@@ -1,36 +1,43 @@
-/** A connection that has left HTTP (RFC 9110 §7.8): bytes in both directions until either side ends it. */
+/**
+ * A connection after an HTTP upgrade (RFC 9110 §7.8): a bidirectional byte stream until either side closes
+ * it.
+ */
 import type { Parts } from '#lib/bytes.ts'
 
 export interface UpgradedSocket {
   /** The client's address, as in HttpRequest. */
   readonly remote: string
   /**
-   * The bytes must not change afterwards. Ignored once the connection has ended.
-   * @returns false where the client has not taken enough yet: `onRoom` follows, and a writer that goes on may be cut
+   * Writes bytes, which must not be modified afterwards. Ignored once the connection has closed.
+   *
+   * @returns false on backpressure. `onWritable` follows; a writer that continues regardless may be
+   *   disconnected.
    */
   readonly write: (parts: Parts) => boolean
-  /** Written and not taken by the client's side. */
+  /** Returns the bytes that were written but not yet accepted by the client. */
   readonly unreadBytes: () => number
-  /** Holds `onBytes` back until `resume`. While it does, a client that leaves may go unnoticed. */
+  /** Suspends `onBytes` until `resume`. A disconnect may go unnoticed while the socket is paused. */
   pause(): void
   resume(): void
   /** Flushes the written bytes, then closes. From now on `onClosed` is the only event from the client. */
   end(): void
-  /** Closes at once. */
+  /** Closes the connection immediately. */
   cut(): void
 }
 
-/** The new owner of an upgraded connection. If one of these throws, the connection is cut. */
+/** The new owner of an upgraded connection. If one of these callbacks throws, the connection is closed. */
 export interface SocketOwner {
-  /** In order; the first ones may have come together with the request. */
+  /** Receives bytes in order. The first ones may have arrived together with the request. */
   onBytes(bytes: Uint8Array): void
-  /** After a `write` that returned false: the client has taken all of it. */
+  /** Called after a `write` that returned false, once all pending bytes have been sent. */
   onRoom(): void
   /**
-   * The listener is closing. The owner should finish and call `end`. After the grace period the connection is
-   * cut.
+   * Called when the listener starts to shut down. The owner should finish and call `end`; after the grace
+   * period the connection is closed forcibly.
    */
   onDraining(): void
-  /** Once, however the connection ended. A client that ends its side ends both. */
+  /**
+   * Called once when the connection closes for any reason. A half-close by the client closes both directions.
+   */
   onClosed(): void
 }

@@ -1,7 +1,14 @@
-/** A connection after its upgrade, between the server's socket and the new owner: the same for real and simulated servers. */
+/**
+ * The adapter between a server's socket and the owner of an upgraded connection, shared by real and simulated
+ * servers.
+ */
 import type { Parts } from '#lib/bytes.ts'
 import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
 
+/**
+ * Forwards socket events to a SocketOwner, tracks backpressure, and closes the connection if the owner
+ * throws.
+ */
 export class Upgraded {
   readonly #socket: UpgradedSocket
   readonly #onBroken: (cause: unknown) => void
@@ -29,7 +36,7 @@ export class Upgraded {
     this.#guard(() => this.#owner?.onBytes(bytes))
   }
 
-  /** The client has taken all. */
+  /** Reports that all pending bytes have been sent. */
   drained(): void {
     if (!this.#waits) return
     this.#waits = false

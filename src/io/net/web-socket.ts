@@ -1,54 +1,65 @@
-/** WebSocket as a client of execution clients and as a server of users. */
+/** WebSocket interfaces: a client for connections to execution clients, and a server for JSON-RPC callers. */
 import type { Parts } from '#lib/bytes.ts'
 import type { HttpHead, HttpResponse, HttpUpgrade, WholeBody } from './http.ts'
 
 export interface WebSocketClient {
-  /** @throws Fault net/unreachable */
+  /**
+   * Opens a connection.
+   *
+   * @throws Fault net/unreachable
+   */
   connect(
     url: string,
     options: { readonly timeoutMs: number; readonly messageBytesMax: number },
   ): Promise<WebSocketConnection>
 }
 
-/** Text messages only. */
+/** A client connection. It carries text messages only. */
 export interface WebSocketConnection {
   send(text: string): void
   onMessage(handler: (text: string) => void): void
-  /** Called once, however it ended. */
+  /** Sets a handler that is called once when the connection ends for any reason. */
   onLost(handler: (cause: unknown) => void): void
   close(): void
 }
 
 export interface WebSocketServer {
   /**
-   * The answer of an HTTP handler to a request for a WebSocket; any other request is refused. `onConnection` is called when the connection
-   * is open, and sets its handlers in that turn.
+   * Returns the HTTP response to a WebSocket upgrade request, and rejects any other request. `onConnection`
+   * is called once the connection is open and must set its handlers synchronously.
    */
   accept(
     head: HttpHead,
     onConnection: (connection: ServedWebSocket) => void,
   ): HttpUpgrade | HttpResponse<WholeBody>
   /**
-   * Makes messages to many connections cheaper. `run` may only call their `send`. Until `together` returns,
-   * `unreadBytes` may lack these messages.
+   * Batches the writes that `run` makes, which is cheaper for messages to many connections. `run` may only
+   * call their `send`. Until `batchWrites` returns, `unreadBytes` may not include these messages.
    */
   readonly together: (run: () => void) => void
 }
 
-/** The connection of a user. */
+/** The server side of a caller's connection. */
 export interface ServedWebSocket {
-  /** Text messages, in one write. Their bytes must not change afterwards. */
+  /** Sends text messages in one write. Their bytes must not be modified afterwards. */
   send(...messages: readonly Parts[]): void
-  /** Written and not taken by the client. */
+  /** Returns the bytes that were written but not yet accepted by the client. */
   unreadBytes(): number
-  /** Whole messages, text and binary alike. */
+  /** Sets the handler for complete messages, text or binary. */
   onMessage(handler: (message: Uint8Array) => void): void
-  /** Called once, however the connection ended. */
+  /** Sets a handler that is called once when the connection ends for any reason. */
   onLost(handler: () => void): void
-  /** The HTTP listener closes. The owner closes the connection soon; without a handler it is closed with code 1001. */
+  /**
+   * Sets the handler for the shutdown of the HTTP listener; it must close the connection soon. Without a
+   * handler the connection is closed with code 1001.
+   */
   onDraining(handler: () => void): void
   /** Stops reading from the client for this time. A few messages may still arrive. */
   rest?(delayMs: number): void
-  /** Sends a close frame after the queued messages. @param reason at most 123 bytes */
+  /**
+   * Sends a close frame after the queued messages.
+   *
+   * @param reason at most 123 bytes
+   */
   close(code: number, reason: string): void
 }

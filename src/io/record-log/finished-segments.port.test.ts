@@ -19,7 +19,7 @@ import { INDEXED_SEGMENTS_MAX, openSegmentedLog, type SegmentedLog } from './seg
 
 const SEGMENT_BYTES = 600
 const APPENDS = 60
-/** Bytes: each kind of field of a record, and its body, is met. */
+/** The stride in bytes. It hits every kind of record field, and the body. */
 const FLIP_EVERY = 5
 const CUT_EVERY = 7
 
@@ -30,7 +30,7 @@ const open = (disk: Disk): Promise<SegmentedLog> =>
   )
 const textOf = (position: number): string => `record ${position} `.repeat(1 + (position % 5))
 
-/** A log of many segments, closed; each append has two records. */
+/** Runs a test on a closed log with many segments. Each append has two records. */
 async function withSegments(run: (dir: string, files: readonly string[]) => Promise<void>): Promise<void> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-segments-'))
   try {
@@ -58,7 +58,7 @@ async function isWhole(log: SegmentedLog, next = 2 * APPENDS): Promise<void> {
   }
 }
 
-/** Counts what is read of the files. */
+/** Wraps a disk to count the bytes read. */
 function counted(disk: Disk): { disk: Disk; bytes(): number } {
   let bytes = 0
   return {
@@ -80,7 +80,7 @@ function counted(disk: Disk): { disk: Disk; bytes(): number } {
   }
 }
 
-test('a start reads the last segment and of the others the heads; what they hold is found when it is asked for', async () => {
+test('opening reads the last segment and only the headers of the others, which are indexed on demand', async () => {
   await withSegments(async (dir, files) => {
     const { disk, bytes } = counted(createDisk(dir))
     const log = await open(disk)
@@ -105,7 +105,7 @@ test('a start reads the last segment and of the others the heads; what they hold
   })
 })
 
-test('cut anywhere in its last segment, a log of many opens with all others and a prefix of whole appends', async () => {
+test('a log truncated anywhere in its last segment opens with a prefix of complete appends', async () => {
   await withSegments(async (dir, files) => {
     const last = files.at(-1) as string
     const bytes = readFileSync(last)
@@ -122,7 +122,7 @@ test('cut anywhere in its last segment, a log of many opens with all others and 
   })
 })
 
-test('a segment that is missing, shorter or longer is seen at the start', async () => {
+test('opening detects a missing, shortened or extended segment', async () => {
   await withSegments(async (dir, files) => {
     for (const file of files.slice(1, -1)) {
       const bytes = readFileSync(file)
@@ -139,7 +139,7 @@ test('a segment that is missing, shorter or longer is seen at the start', async 
   })
 })
 
-test('a flipped bit in a finished segment is named by who reads there; a wrong record is never given, the other segments are', async () => {
+test('a bit flip in a finished segment fails its reads, never returns a wrong record, and spares other segments', async () => {
   await withSegments(async (dir, files) => {
     const [file, after] = [files[3] as string, files[4] as string]
     const bytes = readFileSync(file)
@@ -168,7 +168,7 @@ test('a flipped bit in a finished segment is named by who reads there; a wrong r
   })
 })
 
-test('a long log forgets the offsets of old segments, and finds them again', async () => {
+test('a long log evicts the offsets of old segments and rebuilds them on demand', async () => {
   await withSegments(async (dir) => {
     const { disk, bytes } = counted(createDisk(dir))
     const log = await open(disk)

@@ -1,11 +1,15 @@
-/** The contract of RecordLog, run for every implementation. */
+/** Contract tests for every RecordLog implementation. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { utf8, fromUtf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
 import type { LogRecord, RecordLog, TrimmableLog } from './record-log.ts'
 
-/** @param open a fresh, empty log; `again` opens the same one for another user */
+/**
+ * Registers the contract tests.
+ *
+ * @param open opens a fresh, empty log; its `again` opens a second handle on the same log
+ */
 export function recordLogContract(
   name: string,
   open: () => Promise<{ log: TrimmableLog; again(): Promise<TrimmableLog>; end(): Promise<void> }>,
@@ -26,7 +30,7 @@ export function recordLogContract(
     })
   }
 
-  scenario('positions grow by one, records come back as they were', async (log) => {
+  scenario('append assigns consecutive positions, and read returns the records unchanged', async (log) => {
     assert.deepEqual(await log.bounds(), { first: 0, next: 0 })
     assert.deepEqual(await log.read(0, { maxBytes: 1_000 }), [])
     assert.deepEqual(await log.append([utf8('a'), utf8('b')]), [0, 1])
@@ -35,34 +39,31 @@ export function recordLogContract(
     assert.deepEqual(texts(await log.read(2, { maxBytes: 1_000 })), ['2:c'])
     assert.deepEqual(await log.bounds(), { first: 0, next: 3 })
   })
-  scenario('a read gives at least one record, and stops near its limit', async (log) => {
+  scenario('read returns at least one record and stops near maxBytes', async (log) => {
     const big = new Uint8Array(10_000).fill(65)
     await log.append([big, big, big])
     assert.equal((await log.read(0, { maxBytes: 1 })).length, 1)
     assert.ok((await log.read(0, { maxBytes: 15_000 })).length <= 2)
   })
-  scenario(
-    'a tail gives what is there, then what comes, in order, and ends with its signal',
-    async (log, again) => {
-      await log.append([utf8('0')])
-      const reader = await again()
-      const controller = new AbortController()
-      const seen: string[] = []
-      const tail = (async () => {
-        for await (const batch of reader.tail(0, controller.signal)) {
-          seen.push(...texts(batch))
-          if (seen.length === 41) controller.abort()
-        }
-      })()
-      for (let i = 1; i <= 40; i++) await log.append([utf8(String(i))])
-      await tail
-      assert.deepEqual(
-        seen,
-        Array.from({ length: 41 }, (_, i) => `${i}:${i}`),
-      )
-      await reader.close()
-    },
-  )
+  scenario('tail yields existing and then new records in order, until it is aborted', async (log, again) => {
+    await log.append([utf8('0')])
+    const reader = await again()
+    const controller = new AbortController()
+    const seen: string[] = []
+    const tail = (async () => {
+      for await (const batch of reader.tail(0, controller.signal)) {
+        seen.push(...texts(batch))
+        if (seen.length === 41) controller.abort()
+      }
+    })()
+    for (let i = 1; i <= 40; i++) await log.append([utf8(String(i))])
+    await tail
+    assert.deepEqual(
+      seen,
+      Array.from({ length: 41 }, (_, i) => `${i}:${i}`),
+    )
+    await reader.close()
+  })
   scenario('two writers’ batches never mix', async (log, again) => {
     const other = await again()
     const write = async (to: RecordLog, mark: string): Promise<void> => {
@@ -78,7 +79,7 @@ export function recordLogContract(
     await other.close()
   })
   scenario(
-    'what was trimmed is too old, what is kept is as it was, and positions go on',
+    'trim makes dropped positions too old, and preserves the other records and positions',
     async (log, again) => {
       const other = await again()
       const stale = await again()
@@ -89,7 +90,7 @@ export function recordLogContract(
 
       await assert.rejects(log.trim(written.length + 1), isFault('feed/trim'))
       const { first, next } = await log.trim(written.length - 1)
-      assert.ok(first > 0 && first < written.length, `the log begins at ${first}`)
+      assert.ok(first > 0 && first < written.length, `the log starts at ${first}`)
       assert.equal(next, written.length)
       assert.deepEqual(await other.bounds(), { first, next })
       assert.deepEqual(await log.trim(0), { first, next })
@@ -112,46 +113,40 @@ export function recordLogContract(
       await Promise.all([other.close(), stale.close()])
     },
   )
-  scenario(
-    'a reader that retention has overtaken is told so: it never jumps over what is gone',
-    async (log, again) => {
-      const slow = await again()
-      const before = await appendStretch(log)
-      const reader = slow.tail(0, new AbortController().signal)[Symbol.asyncIterator]()
-      const seen: string[] = []
-      const take = async (): Promise<boolean> => {
-        const { value } = (await reader.next()) as { value: readonly LogRecord[] }
-        for (const { position, bytes } of value) {
-          assert.equal(position, seen.length, 'no position is left out')
-          seen.push(fromUtf8(bytes))
-        }
-        return seen.length < before.length
+  scenario('a reader overtaken by retention fails instead of skipping records', async (log, again) => {
+    const slow = await again()
+    const before = await appendStretch(log)
+    const reader = slow.tail(0, new AbortController().signal)[Symbol.asyncIterator]()
+    const seen: string[] = []
+    const take = async (): Promise<boolean> => {
+      const { value } = (await reader.next()) as { value: readonly LogRecord[] }
+      for (const { position, bytes } of value) {
+        assert.equal(position, seen.length, 'no position is skipped')
+        seen.push(fromUtf8(bytes))
       }
-      let more = await take()
-      await log.trim(before.length)
-      try {
-        while (more) more = await take()
-      } catch (thrown) {
-        assert.equal(faultCode(thrown), 'feed/too-old')
-      }
-      assert.deepEqual(seen, before.slice(0, seen.length))
-      await reader.return?.(undefined)
-      await slow.close()
-    },
-  )
-  scenario(
-    'identity is the same for everybody, and reading beyond the end gives nothing',
-    async (log, again) => {
-      const other = await again()
-      assert.equal(await other.identity(), await log.identity())
-      assert.notEqual(await log.identity(), '')
-      assert.deepEqual(await other.read(0, { maxBytes: 100 }), [])
-      await other.close()
-    },
-  )
+      return seen.length < before.length
+    }
+    let more = await take()
+    await log.trim(before.length)
+    try {
+      while (more) more = await take()
+    } catch (thrown) {
+      assert.equal(faultCode(thrown), 'feed/too-old')
+    }
+    assert.deepEqual(seen, before.slice(0, seen.length))
+    await reader.return?.(undefined)
+    await slow.close()
+  })
+  scenario('identity is the same for all handles, and a read past the end is empty', async (log, again) => {
+    const other = await again()
+    assert.equal(await other.identity(), await log.identity())
+    assert.notEqual(await log.identity(), '')
+    assert.deepEqual(await other.read(0, { maxBytes: 100 }), [])
+    await other.close()
+  })
 }
 
-/** Long enough that every log has several segments. */
+/** Appends enough records for every implementation to have several segments. */
 async function appendStretch(log: RecordLog): Promise<string[]> {
   const texts = Array.from({ length: 60 }, (_, i) => `${i}`.padEnd(STRETCH_RECORD_BYTES, '.'))
   for (const text of texts) await log.append([utf8(text)])
@@ -167,7 +162,7 @@ async function readAll(log: RecordLog, first: number): Promise<string[]> {
   return out
 }
 
-/** A fault with this code, whose message has all these. */
+/** Returns a matcher for a Fault with this code whose message contains all of `mentioned`. */
 function isFault(code: string, ...mentioned: readonly string[]): (thrown: unknown) => true {
   return (thrown) => {
     assert.equal(faultCode(thrown), code)

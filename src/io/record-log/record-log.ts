@@ -1,22 +1,31 @@
 /**
- * The feed as an ordered log of opaque records. Positions grow by one from record to record; a record is readable only after it
- * is durable. Implementations: the embedded log through its host, Kafka, the simulated log. One contract test runs on all.
+ * The storage interface of the feed: an append-only log of opaque records with consecutive positions. A
+ * record becomes readable only once it is durable.
+ *
+ * The implementations are the embedded log (through its feed host), Kafka and the simulated log. All pass the
+ * same contract tests.
  */
 export interface RecordLog {
-  /** Appends in this order with nothing of another writer between; resolves to the positions once durable. */
+  /** Appends the records contiguously and in order. Resolves to their positions once they are durable. */
   append(records: readonly Uint8Array[]): Promise<readonly number[]>
-  /** Records from `from` on, at least one if there is one, else none; at most about `maxBytes`.
-   *  @throws Fault feed/too-old where `from` is below the first kept position */
+  /**
+   * Reads about `maxBytes` of records starting at `from`, and at least one record if any exists.
+   *
+   * @throws Fault feed/too-old if `from` is below the first retained position
+   */
   read(from: number, options: { readonly maxBytes: number }): Promise<readonly LogRecord[]>
-  /** Records from `from` on as they become readable, for ever; ends when the signal is aborted or throws when the log is lost. */
+  /**
+   * Yields records starting at `from` as they become readable. Ends when the signal is aborted, and throws if
+   * the log is lost.
+   */
   tail(from: number, signal: AbortSignal): AsyncIterable<readonly LogRecord[]>
   bounds(): Promise<LogBounds>
-  /** Distinguishes this log from any other that ever had the same address. */
+  /** Returns an ID that distinguishes this log from any other that ever had the same address. */
   identity(): Promise<string>
   close(): Promise<void>
 }
 
-/** A log as its operators use it. */
+/** A RecordLog with the retention operations that operators use. */
 export interface TrimmableLog extends RecordLog {
   /**
    * Drops whole segments below `before`, so the log then begins at or below that position. Returns the new
@@ -24,7 +33,7 @@ export interface TrimmableLog extends RecordLog {
    * @throws Fault feed/trim if `before` is past the end
    */
   trim(before: number): Promise<LogBounds>
-  /** The log's segments in ascending order. A segment can only be dropped as a whole. */
+  /** Returns the segments in ascending order. A segment can only be dropped as a whole. */
   segments(): Promise<readonly LogSegment[]>
 }
 
@@ -41,8 +50,8 @@ export interface LogBounds {
 }
 
 export interface LogSegment extends LogBounds {
-  /** On the disk. */
+  /** The size on disk. */
   readonly bytes: number
-  /** Milliseconds since 1970 when it was begun, by its keeper's clock; undefined where that is not known. */
+  /** The creation time in Unix milliseconds, by the clock of the log's host. Undefined if unknown. */
   readonly begunMs: number | undefined
 }

@@ -8,9 +8,9 @@ import { encodeAppend, SEGMENT_HEAD_BYTES } from './segment.ts'
 
 const TAIL_BYTES = 60_000
 
-test('the look for damage behind a torn tail takes a time that grows with the tail, not with its square', () => {
+test('scanSegment checks a torn tail for corruption in linear time', () => {
   const whole = encodeAppend([new Uint8Array(100)], 0, 0, checksum)
-  // Every fourth byte begins what could be the length of a record.
+  // Every fourth byte starts a plausible record length.
   const tail = createPrng('a torn tail')
     .bytes(TAIL_BYTES)
     .map((byte, i) => (i % 4 < 2 ? 0 : byte))

@@ -1,6 +1,6 @@
 /**
- * Finds the records of a segment, and detects a torn tail or damage. Only the last segment can be torn, so it
- * is read completely. In a finished segment, the first reader scans only the record headers.
+ * Indexes the records of a segment, and distinguishes a torn tail from corruption. Only the last segment can
+ * be torn, so it is read completely. In a finished segment, the first reader scans only the record headers.
  */
 import { Fault } from '#lib/fault.ts'
 import type { DiskFile } from '#io/storage/disk.ts'
@@ -14,15 +14,20 @@ const LOOK_BYTES_MAX = 64 * 1024
 export interface Scan {
   /** Offset of each record, from the segment's first position on. */
   readonly offsets: number[]
-  /** Offset after the last whole append. */
+  /** The offset after the last complete append. */
   readonly end: number
-  /** Bytes after it that are no whole append. */
+  /** The number of trailing bytes that do not form a complete append. */
   readonly torn: number
-  /** Offset of bytes that were synced once and are damaged now. */
+  /** The offset of corrupt bytes that had already been synced. */
   readonly damagedAt: number | undefined
 }
 
-/** @param bytes the whole segment @param first its first position */
+/**
+ * Verifies all records of a segment and finds the end of its last complete append.
+ *
+ * @param bytes the whole segment
+ * @param first its first position
+ */
 export function scanSegment(bytes: Uint8Array, first: number, checksum: Checksum): Scan {
   const offsets: number[] = []
   let end = SEGMENT_HEAD_BYTES
@@ -44,9 +49,9 @@ export function scanSegment(bytes: Uint8Array, first: number, checksum: Checksum
 }
 
 /**
- * A later intact record says how far the log had been synced before it was written. It may begin at any byte.
- * Computing a checksum at each offset would take quadratic time, so only offsets with plausible positions are
- * checked.
+ * Returns true if a later intact record shows that `position` had been synced. Such a record may start at any
+ * byte. Computing a checksum at each offset would take quadratic time, so only offsets with plausible
+ * positions are checked.
  */
 function wasSynced(bytes: Uint8Array, from: number, position: number, checksum: Checksum): boolean {
   const positionMax = position + (bytes.length - from) / RECORD_HEAD_BYTES
@@ -60,7 +65,11 @@ function wasSynced(bytes: Uint8Array, from: number, position: number, checksum: 
   return false
 }
 
-/** Offsets of the records of a finished segment. A read checks the records themselves. @throws Fault feed/damaged, disk/* */
+/**
+ * Returns the record offsets of a finished segment. Checksums are verified later, when the records are read.
+ *
+ * @throws Fault feed/damaged, disk/*
+ */
 export async function walkSegment(segment: {
   readonly file: DiskFile
   readonly name: string
@@ -91,7 +100,7 @@ export async function walkSegment(segment: {
 export function damaged(name: string, at: number): Fault {
   return new Fault(
     'feed/damaged',
-    `${name} is damaged at byte ${at}: what was written there is lost. Restore the folder from a copy, or begin a new generation`,
+    `${name} is damaged at byte ${at}: the records there are lost. Restore the directory from a backup, or start a new generation`,
     { name, at },
   )
 }

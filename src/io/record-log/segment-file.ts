@@ -1,4 +1,4 @@
-/** Segments of the embedded log as files: begun, or opened again after a crash. */
+/** Creates the segment files of the embedded log, and reopens them with crash recovery. */
 import { Fault } from '#lib/fault.ts'
 import type { Disk, DiskFile } from '#io/storage/disk.ts'
 import type { Logger } from '#io/logger.ts'
@@ -16,16 +16,19 @@ export interface Segment {
   readonly file: DiskFile
   readonly name: string
   readonly first: number
-  /** Milliseconds since 1970; 0 where that is not known. */
+  /** The creation time in Unix milliseconds, or 0 if unknown. */
   readonly begunMs: number
   /** One past its last position. */
   next: number
   end: number
-  /** Of each record, from `first` on; undefined in a finished one that was not read lately. */
+  /**
+   * The offset of each record, starting at `first`. Undefined in a finished segment that was not read
+   * recently.
+   */
   offsets: number[] | undefined
 }
 
-/** One past the last position. */
+/** Returns one past the last position of the log. */
 export function next(segments: readonly Segment[]): number {
   return segments.at(-1)?.next ?? 0
 }
@@ -43,7 +46,9 @@ interface Opened {
 }
 
 /**
- * All segments of a log, oldest first, at the cost of reading the last one: the head of each segment tells the end of the one before it.
+ * Opens all segments of a log, oldest first. Only the last one is read in full, because each header records
+ * the end of the previous segment.
+ *
  * @throws Fault feed/damaged, feed/version, disk/*
  */
 export async function openSegments(
@@ -78,7 +83,10 @@ async function lineUp(
   return segments
 }
 
-/** Undefined where a crash left a segment without its header. */
+/**
+ * Opens a segment and reads its header. If a crash left the last segment without one, removes it and returns
+ * undefined.
+ */
 async function openHead(
   name: string,
   isLast: boolean,
@@ -90,12 +98,15 @@ async function openHead(
   const size = await file.size()
   await file.close()
   if (!isLast || size > SEGMENT_HEAD_BYTES)
-    throw new Fault('feed/damaged', `${name} does not begin as a segment of a log does`, { name })
+    throw new Fault('feed/damaged', `${name} has no valid segment header`, { name })
   await disk.remove(name)
   return undefined
 }
 
-/** One that was synced to its end before the next was begun. */
+/**
+ * Opens a segment that was fully synced before its successor was created, and checks it against the
+ * successor's header.
+ */
 async function finished({ file, name, head }: Opened, { first, previous }: SegmentHead): Promise<Segment> {
   const end = await file.size()
   if (previous?.first !== head.first)
@@ -115,7 +126,7 @@ async function scanned({ file, name, head }: Opened, isLast: boolean, parts: Seg
   if (scan.damagedAt !== undefined || (!isLast && scan.torn > 0))
     throw damaged(name, scan.damagedAt ?? scan.end)
   if (scan.torn > 0) {
-    parts.log.warn('the log ended in the middle of a write, which was cut off', {
+    parts.log.warn('truncated incomplete write at the end of the log', {
       name,
       bytes: scan.torn,
       records: scan.offsets.length,

@@ -1,9 +1,14 @@
 /**
- * Bytes of the embedded log. A segment is a header (64 bytes: magic, version, log identity, first position, when it was begun, how the segment
- * before it ended) and records one after another:
- *   u32 length | u32 CRC-32C of all that follows, length included | u64 position | u64 durable | u32 flags | body
- * `durable` is the position up to which the log had been synced when this record was written. It tells a torn tail from damage: a record
- * that was never synced may be cut, a synced one must be there. Flag 1 marks the last record of an append, which is whole or not there at all.
+ * The on-disk format of the embedded log.
+ *
+ * A segment starts with a 64-byte header: magic, version, log identity, first position, creation time, and
+ * the end of the previous segment. Records follow back to back:
+ *
+ *   u32 length | u32 CRC-32C of all other fields | u64 position | u64 durable | u32 flags | body
+ *
+ * `durable` is the position up to which the log had been synced when the record was written. It distinguishes
+ * a torn tail from corruption: a record that was never synced may be truncated, but a synced one must be
+ * intact. Flag 1 marks the last record of an append, which is atomic.
  */
 import { concatBytes, equalBytes, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -47,16 +52,24 @@ export function encodeSegmentHead(
   return head
 }
 
-/** Undefined where the bytes are no segment's beginning. @throws Fault feed/version */
+/**
+ * Decodes a segment header. Returns undefined if the bytes are not a valid one.
+ *
+ * @throws Fault feed/version
+ */
 export function decodeSegmentHead(bytes: Uint8Array, checksum: Checksum): SegmentHead | undefined {
   if (bytes.length < SEGMENT_HEAD_BYTES || !equalBytes(bytes.subarray(0, 8), MAGIC)) return undefined
   const view = new DataView(bytes.buffer, bytes.byteOffset)
   if (view.getUint32(60) !== checksum(bytes.subarray(0, 60))) return undefined
   const version = view.getUint32(8)
   if (version !== VERSION)
-    throw new Fault('feed/version', `the log has format ${version}, this release reads ${VERSION}`, {
-      version,
-    })
+    throw new Fault(
+      'feed/version',
+      `the log has format version ${version}, but this release reads version ${VERSION}`,
+      {
+        version,
+      },
+    )
   const previous = { first: Number(view.getBigUint64(44)), end: Number(view.getBigUint64(52)) }
   return {
     identity: bytes.slice(12, 28),
@@ -66,7 +79,7 @@ export function decodeSegmentHead(bytes: Uint8Array, checksum: Checksum): Segmen
   }
 }
 
-/** The records of one append, in the order of their bytes. */
+/** Encodes the records of one append as alternating headers and bodies. */
 export function encodeAppend(
   records: readonly Uint8Array[],
   first: number,
@@ -90,11 +103,11 @@ export interface ReadRecord {
   readonly durable: number
   readonly lastOfAppend: boolean
   readonly body: Uint8Array
-  /** Offset after it. */
+  /** The offset after the record. */
   readonly end: number
 }
 
-/** The record at an offset, or undefined where there is no whole, undamaged one. */
+/** Decodes the record at an offset. Returns undefined if it is incomplete or corrupt. */
 export function decodeRecordAt(bytes: Uint8Array, at: number, checksum: Checksum): ReadRecord | undefined {
   if (at + RECORD_HEAD_BYTES > bytes.length) return undefined
   const view = new DataView(bytes.buffer, bytes.byteOffset + at)
@@ -114,7 +127,8 @@ export function decodeRecordAt(bytes: Uint8Array, at: number, checksum: Checksum
 }
 
 /**
- * A record's position and end offset, without verifying its checksum. Undefined if the bytes end too early.
+ * Returns a record's position and end offset without verifying its checksum, or undefined if the header is
+ * incomplete.
  */
 export function skipRecordAt(bytes: Uint8Array, at: number): { position: number; end: number } | undefined {
   if (at + RECORD_HEAD_BYTES > bytes.length) return undefined
@@ -122,7 +136,7 @@ export function skipRecordAt(bytes: Uint8Array, at: number): { position: number;
   return { position: Number(view.getBigUint64(8)), end: at + RECORD_HEAD_BYTES + view.getUint32(0) }
 }
 
-/** The two positions that a record's head would have at an offset, right or not. */
+/** Reads the two position fields of a presumed record header, without validation. */
 export function claimedAt(
   view: DataView,
   at: number,
@@ -140,7 +154,7 @@ function checksumOf(head: Uint8Array, body: Uint8Array, checksum: Checksum): num
   return checksum(body, checksum(covered))
 }
 
-/** Sorted by name, segments are sorted by position. */
+/** Returns the file name of a segment. Names sort in position order. */
 export function segmentName(first: number): string {
   return `segment-${String(first).padStart(16, '0')}.log`
 }

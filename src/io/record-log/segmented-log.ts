@@ -26,9 +26,9 @@ export interface SegmentedLogOptions {
   readonly segmentBytesMax: number
 }
 
-/** Appends waiting for their sync: over it further ones are refused. */
+/** The limit on appends that wait for a sync. Further appends are rejected. */
 const WAITING_BYTES_MAX = 256 * 1024 * 1024
-/** Of one group: all appends between two syncs. */
+/** The size limit of one group commit. */
 const GROUP_BYTES_MAX = 16 * 1024 * 1024
 
 interface Waiting {
@@ -40,19 +40,37 @@ interface Waiting {
 
 export interface SegmentedLog {
   append(records: readonly Uint8Array[]): Promise<readonly number[]>
-  /** @throws Fault feed/too-old, feed/damaged */
+  /**
+   * Reads records like `RecordLog.read`.
+   *
+   * @throws Fault feed/too-old, feed/damaged
+   */
   read(from: number, options: { readonly maxBytes: number }): Promise<readonly LogRecord[]>
   bounds(): LogBounds
   identity(): string
-  /** Calls back with the bytes of records that have become readable, until the returned function is called. */
+  /**
+   * Subscribes to appends. The listener receives the size of the newly readable records. Returns an
+   * unsubscribe function.
+   */
   onAppend(grown: (bytes: number) => void): () => void
-  /** Drops whole segments that lie below `position`, the oldest first, never the one that is written. A crash in between leaves a log that
-   *  begins earlier. @throws Fault feed/trim, disk/* */
+  /**
+   * Drops whole segments below `position`, oldest first, but never the active one. A crash in between leaves
+   * a log that starts earlier.
+   *
+   * @throws Fault feed/trim, disk/*
+   */
   trim(position: number): Promise<LogBounds>
   segments(): readonly LogSegment[]
-  /** Milliseconds since 1970 as the log's segments have them: a clock that jumps while the log is open does not move it. */
+  /**
+   * Returns Unix milliseconds on the clock that timestamps segments. Wall-clock jumps while the log is open
+   * do not affect it.
+   */
   nowMs(): number
-  /** Resolves when the signal is aborted. @throws Fault disk/* as soon as a failed sync has closed the log */
+  /**
+   * Resolves when the signal is aborted.
+   *
+   * @throws Fault disk/* as soon as a failed sync has closed the log
+   */
   untilBroken(signal: AbortSignal): Promise<void>
   close(): Promise<void>
 }
@@ -64,7 +82,11 @@ interface LogParts {
   readonly log: Logger
 }
 
-/** @throws Fault feed/damaged, feed/version, disk/* */
+/**
+ * Opens the log on `deps.disk`, truncating a torn tail, or creates an empty log with a new identity.
+ *
+ * @throws Fault feed/damaged, feed/version, disk/*
+ */
 export async function openSegmentedLog(
   options: SegmentedLogOptions,
   parts: LogParts & { readonly random: Random },
@@ -90,14 +112,14 @@ class Log implements SegmentedLog {
   #waiting: Waiting[] = []
   #waitingBytes = 0
   #writing: Promise<void> | undefined
-  /** A failed write may have left bytes behind the end. */
+  /** True if a failed write may have left bytes past the end. */
   #dirty = false
   #closed = false
   readonly #broken = Promise.withResolvers<unknown>()
   #trimming: Promise<unknown> = Promise.resolve()
   readonly #walking = new Map<Segment, Promise<number[]>>()
   readonly #withOffsets = new Set<Segment>()
-  /** Names were removed, and that may not be on the disk yet. */
+  /** True if files were removed and the directory has not been synced since. */
   #namesUnsynced = false
   /** Offset between the wall clock and the monotonic clock when the log was opened. */
   readonly #epochMs: number
@@ -154,7 +176,7 @@ class Log implements SegmentedLog {
 
   trim(position: number): Promise<LogBounds> {
     const trimmed = this.#trimming.then(() => this.#trim(position))
-    this.#trimming = trimmed.catch(() => {}) // the caller of this trim gets the fault
+    this.#trimming = trimmed.catch(() => {}) // the caller of this trim receives the error
     return trimmed
   }
 
@@ -197,7 +219,7 @@ class Log implements SegmentedLog {
       const [oldest, second] = this.#segments
       if (this.#closed || oldest === undefined || second === undefined || second.first > position)
         return this.bounds()
-      // Open until it is off the list, so a reader of it is not interrupted.
+      // The file stays open until the segment is off the list, so that a concurrent read is not interrupted.
       await disk.remove(oldest.name)
       this.#segments.shift()
       this.#namesUnsynced = true
@@ -235,10 +257,10 @@ class Log implements SegmentedLog {
     }
   }
 
-  /** Damage of finished segments is found when they are read. */
+  /** Logs corruption, which in finished segments is only detected on read, and returns the error. */
   #told<T>(thrown: T): T {
     if (faultCode(thrown) === 'feed/damaged')
-      this.#parts.log.error('the log is damaged', { error: messageOf(thrown) })
+      this.#parts.log.error('record log is damaged', { error: messageOf(thrown) })
     return thrown
   }
 
@@ -248,14 +270,11 @@ class Log implements SegmentedLog {
     if (long !== undefined)
       return new Fault(
         'feed/record-too-large',
-        `a record of ${long.length} bytes is over ${RECORD_BYTES_MAX}`,
+        `record of ${long.length} bytes exceeds the limit of ${RECORD_BYTES_MAX}`,
       )
-    if (records.length === 0) return new Fault('feed/empty-append', 'an append has records')
+    if (records.length === 0) return new Fault('feed/empty-append', 'cannot append an empty list of records')
     if (this.#waitingBytes + bytes > WAITING_BYTES_MAX)
-      return new Fault(
-        'feed/overloaded',
-        'too many bytes wait to be written: the disk is slower than what comes',
-      )
+      return new Fault('feed/overloaded', 'too many bytes are waiting to be written: the disk cannot keep up')
     return undefined
   }
 
@@ -266,18 +285,19 @@ class Log implements SegmentedLog {
         await this.#writeGroup(group)
       } catch (thrown) {
         this.#dirty = true
-        this.#parts.log.error('an append failed', { error: messageOf(thrown) })
+        this.#parts.log.error('cannot append to record log', { error: messageOf(thrown) })
         for (const each of group) each.fail(thrown)
       }
     }
-    // Not in a later microtask: an append in between would wait for ever.
+    // Clear it synchronously: an append before a later microtask would wait forever.
     this.#writing = undefined
   }
 
   /**
-   * After a failed sync Linux counts the pages as written, and the next sync succeeds without them (Rebello et al.,
-   * "Can Applications Recover from fsync Failures?"). So the log takes nothing more. It cuts the doubtful bytes off,
-   * because the next process would otherwise find them in the page cache.
+   * Closes the log after a failed sync. Linux then marks the pages as written, and the next sync succeeds
+   * without them (Rebello et al., "Can Applications Recover from fsync Failures?"), so the log must accept no
+   * more appends. The doubtful bytes are truncated, because the next process would otherwise find them in the
+   * page cache.
    */
   async #break(segment: Segment, cause: unknown): Promise<never> {
     this.#closed = true
@@ -307,7 +327,7 @@ class Log implements SegmentedLog {
 
   async #writeGroup(group: readonly Waiting[]): Promise<void> {
     const segment = await this.#roomySegment()
-    assert(segment.offsets !== undefined, 'the segment that is written is known')
+    assert(segment.offsets !== undefined, 'the active segment has its offsets')
     if (this.#dirty) {
       await segment.file.truncate(segment.end)
       this.#dirty = false
@@ -340,7 +360,7 @@ class Log implements SegmentedLog {
 
   async #roomySegment(): Promise<Segment> {
     const last = this.#segments.at(-1)
-    assert(last !== undefined, 'a log has a segment')
+    assert(last !== undefined, 'a log has at least one segment')
     if (last.end < this.#options.segmentBytesMax || last.next === last.first) return last
     const head = {
       first: next(this.#segments),
@@ -357,7 +377,7 @@ class Log implements SegmentedLog {
   }
 }
 
-/** Offset after the last record of this segment that still fits, at least one. */
+/** Returns the offset after the last record that fits in `maxBytes`. At least one record is included. */
 function lastWithin(segment: Segment, offsets: readonly number[], from: number, maxBytes: number): number {
   const begin = offsets[from - segment.first] as number
   let index = from - segment.first + 1
@@ -366,12 +386,8 @@ function lastWithin(segment: Segment, offsets: readonly number[], from: number, 
 }
 
 function tooOld(from: number, first: number): Fault {
-  return new Fault(
-    'feed/too-old',
-    `position ${from} was asked for, and the feed begins at ${first}: it has dropped what was before`,
-    {
-      from,
-      first,
-    },
-  )
+  return new Fault('feed/too-old', `position ${from} is no longer retained: the feed begins at ${first}`, {
+    from,
+    first,
+  })
 }

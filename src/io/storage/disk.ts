@@ -1,6 +1,9 @@
-/** The files of one directory, for the embedded log. The simulated disk loses unsynced writes in a crash. */
+/**
+ * File access within one directory, for the embedded log. The simulated implementation loses unsynced writes
+ * in a crash.
+ */
 export interface Disk {
-  /** Names of the files, sorted. */
+  /** Returns the file names, sorted. */
   list(): Promise<readonly string[]>
   /** Opens a file for reading and appending. Creates it if it does not exist. */
   open(name: string): Promise<DiskFile>
@@ -9,7 +12,7 @@ export interface Disk {
    * Replaces a small file atomically and durably: write a temporary file, sync, rename, sync the directory.
    */
   replace(name: string, bytes: Uint8Array): Promise<void>
-  /** The content of a small file; undefined if it does not exist. */
+  /** Reads a small file. Returns undefined if it does not exist. */
   readAll(name: string): Promise<Uint8Array | undefined>
   /** Makes file creations and removals durable. */
   syncNames(): Promise<void>
@@ -17,10 +20,13 @@ export interface Disk {
 
 export interface DiskFile {
   size(): Promise<number>
-  /** Up to `length` bytes at `offset`; fewer only at the end of the file. */
+  /** Reads `length` bytes at `offset`. Returns fewer only at the end of the file. */
   read(offset: number, length: number): Promise<Uint8Array>
-  /** Appends all of `parts` at `offset`, the current end.
-   *  @throws Fault disk/full */
+  /**
+   * Appends all of `parts` at `offset`, which is the current end.
+   *
+   * @throws Fault disk/full
+   */
   write(offset: number, parts: readonly Uint8Array[]): Promise<void>
   sync(): Promise<void>
   truncate(size: number): Promise<void>

@@ -1,4 +1,4 @@
-/** The contract of every KeyValue. It runs against the implementations in memory and on LMDB. */
+/** Contract tests for every KeyValue. They run against the in-memory and LMDB implementations. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
@@ -14,7 +14,7 @@ import {
 
 export interface KeyValueContractOptions {
   readonly name: string
-  /** An empty store. */
+  /** Opens an empty store. */
   readonly open: () => KeyValue
   readonly numRuns: number
 }
@@ -46,7 +46,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
       after.release()
     }))
 
-  test(`${name}: a transaction that throws changes nothing, and the next one works`, () =>
+  test(`${name}: a transaction that throws is rolled back, and the next one succeeds`, () =>
     using((kv) => {
       kv.write((tx) => tx.put('meta', bytes('a'), bytes('1')))
       const thrown = new Error('changed my mind')
@@ -68,7 +68,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
       })
     }))
 
-  test(`${name}: a transaction reads its own writes, and removing a row tells whether it existed`, () =>
+  test(`${name}: a transaction reads its own writes, and remove returns whether the row existed`, () =>
     using((kv) => {
       const result = kv.write((tx) => {
         tx.put('meta', bytes('b'), bytes('1'))
@@ -85,7 +85,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
       assert.equal(result, 'done')
     }))
 
-  test(`${name}: a cleared table is empty, also for its next rows; other tables and older snapshots keep theirs`, () =>
+  test(`${name}: clear empties one table and affects neither other tables nor older snapshots`, () =>
     using((kv) => {
       kv.write((tx) => {
         for (let i = 0; i < 1_000; i++) tx.put('logs', filled(20, i), filled(500, i))
@@ -132,7 +132,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
       })
     }))
 
-  test(`${name}: keys of 1 to 480 bytes and values of 0 to 1.9 KB are kept exactly`, () =>
+  test(`${name}: keys of 1 to 480 bytes and values of 0 to 1.9 KB round-trip`, () =>
     using((kv) => {
       const sizes = [1, 2, 7, 8, 9, 31, 32, 33, 100, 255, 256, 479, KEY_BYTES_MAX]
       const values = [0, 1, 31, 100, 1_000, VALUE_BYTES_MAX - 1, VALUE_BYTES_MAX]

@@ -1,18 +1,21 @@
 /**
- * An ordered, transactional, synchronous key-value store with a fixed set of tables: LMDB in production, memory in tests and the
- * simulation. One writer; readers on stable snapshots. Keys are at most 480 bytes and never empty, values at most 1.9 KB (the store splits larger ones).
+ * An ordered, transactional, synchronous key-value store with a fixed set of tables: LMDB in production,
+ * in-memory in tests and the simulation.
+ *
+ * There is one writer, and readers use stable snapshots. Keys are 1 to 480 bytes long. Values are at most 1.9
+ * KB; the store above splits larger ones.
  */
 export const KEY_BYTES_MAX = 480
 export const VALUE_BYTES_MAX = 1_900
 
 export interface KeyValue {
-  /** A stable snapshot of the last committed transaction. Release it within a second. */
+  /** Opens a stable snapshot of the last committed transaction. Release it within a second. */
   read(): ReadTx
   /** Runs `change` in one transaction. If `change` throws, nothing is written. */
   write<T>(change: (tx: WriteTx) => T): T
   /** Removes all rows of a table in a transaction of its own. It takes no longer for a large table than for a small one. */
   clear(table: Table): void
-  /** Approximate disk space of a table. */
+  /** Returns the approximate disk space of a table. */
   bytes(table: Table): number
   /**
    * Closes the store. Afterwards all commits survive a power loss; until then they only survive `kill -9`.
@@ -28,16 +31,17 @@ export type Table = (typeof TABLES)[number]
 
 export interface ReadTx {
   /**
-   * The value. It is valid until the next call on any transaction of this thread, and as an argument of that
-   * call. Copy it to keep it.
+   * Returns the value. It is valid until the next call on any transaction of this thread, and as an argument
+   * of that call. Copy it to keep it.
    */
   get(table: Table, key: Uint8Array): Uint8Array | undefined
-  /** The first row whose key is `key` or greater. Both arrays are valid until the next call. */
+  /** Returns the first row whose key is `key` or greater. Both arrays are valid until the next call. */
   seek(table: Table, key: Uint8Array): Row | undefined
-  /** The last row whose key is less than `key`. Does not affect `next`. */
+  /** Returns the last row whose key is less than `key`. Does not affect `next`. */
   seekBefore(table: Table, key: Uint8Array): Row | undefined
   /**
-   * The row after the last result of `seek` or `next` on this table. Undefined if that result was undefined.
+   * Returns the row after the last result of `seek` or `next` on this table, or undefined if that result was
+   * undefined.
    */
   next(table: Table): Row | undefined
   release(): void
@@ -62,7 +66,7 @@ export interface WriteTx extends Omit<ReadTx, 'release'> {
   remove(table: Table, key: Uint8Array): boolean
 }
 
-/** Runs `read` on a snapshot, and releases the snapshot. */
+/** Runs `read` on a snapshot and releases the snapshot afterwards, even if `read` throws. */
 export function reading<T>(kv: Pick<KeyValue, 'read'>, read: (tx: ReadTx) => T): T {
   const tx = kv.read()
   try {

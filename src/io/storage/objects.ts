@@ -1,21 +1,24 @@
-/** Whole files by name, as in S3. A name is `folder/file`. All methods throw Fault snapshot/storage. */
+/**
+ * An object store in the style of S3: whole files addressed by a `folder/file` name. All methods throw Fault
+ * snapshot/storage on failure.
+ */
 export interface Objects {
-  /** For messages. It has no secrets. */
+  /** The store's address without credentials, for messages. */
   readonly address: string
   list(folder: string): Promise<readonly Listed[]>
-  /** The caller owns the bytes. */
+  /** Reads an object, or returns undefined if it does not exist. The caller owns the bytes. */
   get(name: string): Promise<Uint8Array | undefined>
-  /** Atomic and durable. It replaces an object of that name. */
+  /** Writes an object atomically and durably, replacing any object of that name. */
   put(name: string, bytes: Uint8Array): Promise<void>
-  /** Also succeeds where there is no such object. */
+  /** Deletes an object. Succeeds if it does not exist. */
   remove(name: string): Promise<void>
 }
 
 export interface Listed {
-  /** Without the folder. */
+  /** The object's name without the folder. */
   readonly file: string
   readonly bytes: number
-  /** Milliseconds since 1970, by the storage's own clock. */
+  /** The modification time in Unix milliseconds, by the storage's own clock. */
   readonly writtenAtMs: number
 }
 

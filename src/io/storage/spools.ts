@@ -1,13 +1,16 @@
-/** Files for answers that are too long for memory. One thread writes a spool whole, then another one reads it once. */
+/**
+ * Spools: temporary files for responses that are too large for memory. One thread writes a spool completely,
+ * then another reads it once.
+ */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { ClientKey } from '#lib/fairness/room.ts'
 
 export interface Spools {
-  /** The name of a new, empty spool, which counts against the share of this client. */
+  /** Creates an empty spool that counts against this caller's quota, and returns its name. */
   create(client?: ClientKey): string
-  /** Blocks until the bytes are written. False where there is no room for them. */
+  /** Appends bytes synchronously. Returns false if the quota or the disk has no space for them. */
   append(name: string, bytes: Uint8Array): boolean
-  /** Drops the spool when the stream ends, breaks or is cancelled. */
+  /** Streams a spool, and deletes it when the stream ends, fails or is cancelled. */
   read(name: string): ByteStream
   drop(name: string): void
 }

@@ -1,4 +1,4 @@
-/** The exchange of a real client, which tests hold against a real server. */
+/** The HttpExchange implementation on node:http, for tests against a real server. */
 import { request } from 'node:http'
 import type { Readable } from 'node:stream'
 import type { ExchangeRequest, HttpExchange } from '#io/net/http-exchange.ts'
@@ -18,7 +18,7 @@ export function openExchange(port: number, asked: ExchangeRequest): Promise<Http
     })
   })
   sent.on('upgrade', (response, socket, early) => {
-    socket.on('error', () => {}) // a reset is an end too
+    socket.on('error', () => {}) // a reset also ends the stream
     if (early.length > 0) socket.unshift(early)
     resolve({
       status: response.statusCode ?? 0,

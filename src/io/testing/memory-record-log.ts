@@ -5,6 +5,7 @@
 import { Fault } from '#lib/fault.ts'
 import type { LogBounds, LogRecord, TrimmableLog } from '#io/record-log/record-log.ts'
 
+/** Creates an empty in-memory log. It can be trimmed at any position and reports a single segment. */
 export function createMemoryRecordLog(identity = 'memory'): TrimmableLog {
   const records: Uint8Array[] = []
   let first = 0

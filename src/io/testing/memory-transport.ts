@@ -1,7 +1,6 @@
 /**
- * A transport without a network, within one process. Messages arrive in order, after a delay that the test
- * sets. A test can also cut or stall an address. All time comes from the given clock, so runs on a virtual
- * clock are deterministic.
+ * An in-memory Transport for tests. Messages arrive in order after a configurable delay, and a test can cut
+ * or stall an address. All time comes from the given clock, so runs on a virtual clock are deterministic.
  */
 import { concatBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -40,6 +39,7 @@ interface Place {
   readonly ends: Set<End>
 }
 
+/** Creates an in-memory network. Listeners and connections must use the same instance. */
 export function createMemoryTransport(clock: Clock): MemoryTransport {
   const places = new Map<string, Place>()
   let anyPort = 40_000
@@ -57,7 +57,8 @@ export function createMemoryTransport(clock: Clock): MemoryTransport {
     async listen(asked, onConnection) {
       const address = asked.endsWith(':0') ? `${asked.slice(0, -1)}${anyPort++}` : asked
       const place = at(address)
-      if (place.accept !== undefined) throw new Fault('net/port-in-use', `${address} is taken`, { address })
+      if (place.accept !== undefined)
+        throw new Fault('net/port-in-use', `${address} is already in use`, { address })
       // Connections of this listener only: another listener may use the address later.
       const accepted = new Set<Connection>()
       const accept = (connection: Connection): void => {

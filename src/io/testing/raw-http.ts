@@ -18,7 +18,7 @@ export interface RawConversation {
   responses(count: number): Promise<readonly RawResponse[]>
   /** Resolves with all responses when the server ends the connection. */
   ended(): Promise<readonly RawResponse[]>
-  /** Everything received, when the server has ended the connection. */
+  /** Resolves with all received text when the server ends the connection. */
   text(): Promise<string>
   close(): void
 }
@@ -27,8 +27,10 @@ const WAIT_MS = scaled(60_000)
 const EMPTY_CHUNKS = '0\r\n\r\n'
 
 /**
- * @param bodiless the answers carry no body, as those to HEAD
- * @param from the client's own address
+ * Opens a raw connection to a local port.
+ *
+ * @param bodiless the responses have no body, as for HEAD requests
+ * @param from the client's local address
  */
 export function converse(port: number, { bodiless = false, from = '127.0.0.1' } = {}): RawConversation {
   const socket = connect({ port, host: '127.0.0.1', localAddress: from })
@@ -40,7 +42,7 @@ export function converse(port: number, { bodiless = false, from = '127.0.0.1' } 
     received += bytes.toString('latin1')
     look()
   })
-  socket.on('error', () => {}) // a reset is an end too
+  socket.on('error', () => {}) // a reset also ends the connection
   const end = (): void => {
     isEnded = true
     look()
@@ -50,7 +52,10 @@ export function converse(port: number, { bodiless = false, from = '127.0.0.1' } 
 
   const until = (done: (responses: readonly RawResponse[]) => boolean): Promise<readonly RawResponse[]> => {
     const { promise, resolve, reject } = Promise.withResolvers<readonly RawResponse[]>()
-    const late = setTimeout(() => reject(new Error(`waited in vain; received: ${received}`)), WAIT_MS)
+    const late = setTimeout(
+      () => reject(new Error(`timed out waiting for responses; received: ${received}`)),
+      WAIT_MS,
+    )
     look = () => {
       const responses = parseResponses(received, bodiless)
       if (done(responses)) resolve(responses)
@@ -82,7 +87,7 @@ export function parseResponses(text: string, bodiless = false): readonly RawResp
         field.slice(field.indexOf(':') + 1).trim(),
       ]),
     )
-    // Node refuses a request with an empty chunked body. That is the only chunked body parsed here.
+    // Node rejects a request with an empty chunked body. That is the only chunked body parsed here.
     const chunked = headers['transfer-encoding'] === 'chunked'
     const length = bodiless ? 0 : chunked ? EMPTY_CHUNKS.length : Number(headers['content-length'] ?? 0)
     const body = text.slice(end + 4, end + 4 + length)

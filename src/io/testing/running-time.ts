@@ -1,4 +1,4 @@
-/** A wait for tests whose client and server share one process. */
+/** A sleep that tolerates process pauses, for tests whose client and server share one process. */
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const STEPS = 10

@@ -12,6 +12,7 @@ export interface VirtualClock extends Clock {
   pause(ms: number): void
 }
 
+/** Creates a virtual clock whose monotonic time starts at 0. */
 export function createVirtualClock(): VirtualClock {
   let nowMs = 0
   let sequence = 0

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { clientOf, createClientFinder } from './client-of.ts'
 
-test('all addresses of one IPv6 network are one client', () => {
+test('callerAddress maps all addresses of an IPv6 /64 to one caller', () => {
   const same = [
     ['2001:db8:1:2::1', '2001:db8:1:2:ffff::9'],
     ['2001:db8::1', '2001:db8:0:0:1:2:3:4'],
@@ -13,7 +13,7 @@ test('all addresses of one IPv6 network are one client', () => {
   assert.notEqual(clientOf('192.0.2.1'), clientOf('192.0.2.2'))
 })
 
-test('behind known proxies, the client is the last address that is none of them', () => {
+test('createCallerResolver picks the last forwarded address that is not a trusted proxy', () => {
   const find = createClientFinder(['127.0.0.1', '::1', '10.0.0.0/8', 'fd00::/9'])
   const client = (remote: string, forwarded?: string): string | undefined =>
     find?.({ remote, headers: { 'x-forwarded-for': forwarded } })
@@ -27,7 +27,7 @@ test('behind known proxies, the client is the last address that is none of them'
   assert.equal(client('fd80::1', '192.0.2.9'), 'fd80:0:0:0')
 })
 
-test('a network that is none is refused', () => {
+test('createCallerResolver rejects an invalid network', () => {
   for (const wrong of ['', 'proxy', '10.0.0', '10.0.0.256', '10.0.0.0/33', '10.0.0.0/', ':::/1', '1::2::3'])
     assert.equal(createClientFinder([wrong]), undefined, wrong)
   for (const right of ['10.0.0.0/32', '0.0.0.0/0', '::/0', '2001:db8::1'])

@@ -1,11 +1,14 @@
-/** The client behind an address, for limits by client. */
+/** Identifies the caller of a request by IP address, for per-caller limits. */
 
-/** An IPv4 address, or the first 64 bits of an IPv6 one: a host commonly has all the addresses behind them. */
+/**
+ * Returns the address that identifies a caller: an IPv4 address as is, or the /64 prefix of an IPv6 address,
+ * because one host commonly owns that whole network.
+ */
 export function clientOf(remote: string): string {
   return remote.includes(':') ? groupsOf(remote).slice(0, 4).join(':') : remote
 }
 
-/** The eight groups of an IPv6 address. */
+/** Expands an IPv6 address into its eight groups. */
 function groupsOf(address: string): readonly string[] {
   const [left, right] = address.replace(/%.*$/, '').split('::') as [string, string?]
   const groups = left === '' ? [] : left.split(':')
@@ -21,9 +24,13 @@ interface Asking {
 }
 
 /**
- * Finds the client of a request whose peer may be a proxy. Each proxy appends the address that it was asked from to X-Forwarded-For, so
- * the client is the last address there that is no proxy. What an unknown peer writes into the field does not count.
- * @param proxies addresses and networks (`10.0.0.0/8`); undefined is returned where one of them is neither
+ * Creates a function that finds the caller of a request that may have passed through proxies.
+ *
+ * Each proxy appends its peer's address to X-Forwarded-For, so the caller is the last address there that is
+ * not a trusted proxy. The header is ignored if the peer itself is not trusted.
+ *
+ * @param proxies trusted addresses and CIDR networks (`10.0.0.0/8`)
+ * @returns undefined if one of `proxies` is invalid
  */
 export function createClientFinder(proxies: readonly string[]): ((asking: Asking) => string) | undefined {
   const networks = proxies.map(prefixOf)
@@ -42,7 +49,7 @@ export function createClientFinder(proxies: readonly string[]): ((asking: Asking
   }
 }
 
-/** `1.2.3.4:80` and `[::1]:80` are usual too. */
+/** Strips the port from forms such as `1.2.3.4:80` and `[::1]:80`, which proxies also write. */
 function withoutPort(written: string): string {
   const address = written
     .trim()
@@ -51,7 +58,7 @@ function withoutPort(written: string): string {
   return address.replace(/^::ffff:(?=\d+\.)/i, '')
 }
 
-/** The bits that all addresses of a network begin with. */
+/** Returns the bit prefix that all addresses of a network share, or undefined if the network is invalid. */
 function prefixOf(network: string): string | undefined {
   const [address = '', length] = network.split('/')
   const bits = bitsOf(address)
@@ -61,7 +68,10 @@ function prefixOf(network: string): string | undefined {
     : undefined
 }
 
-/** One digit for the family and one a bit. */
+/**
+ * Renders an address as a string: one digit for the family, then one per bit. Returns undefined if it is
+ * invalid.
+ */
 function bitsOf(address: string): string | undefined {
   const isSix = address.includes(':')
   const parts = isSix ? groupsOf(address) : address.split('.')

@@ -1,8 +1,12 @@
-/** A queue in which clients take turns, so that a long line of one client does not delay another. The caller limits its size. */
+/** Fair queueing between callers. */
 import type { ClientKey } from './room.ts'
 
+/**
+ * Queues items per caller and serves the callers round-robin, so that one caller's backlog does not delay
+ * another. The queue is unbounded, so its owner must limit its size.
+ */
 export class ClientQueue<T> {
-  /** In the order of their turns. No line is empty. */
+  /** One queue per caller, in round-robin order. No queue is empty. */
   readonly #lines = new Map<ClientKey, Set<T>>()
   #size = 0
 
@@ -15,7 +19,7 @@ export class ClientQueue<T> {
     this.#size++
   }
 
-  /** False if the item does not wait. */
+  /** Removes an item. Returns false if it is not queued. */
   delete(client: ClientKey, item: T): boolean {
     const line = this.#lines.get(client)
     if (line?.delete(item) !== true) return false
@@ -24,7 +28,10 @@ export class ClientQueue<T> {
     return true
   }
 
-  /** The oldest item of the first client that fits. That client's next turn is the last. */
+  /**
+   * Removes and returns the oldest item of the first caller for which `fits` holds. That caller moves to the
+   * end of the order.
+   */
   take(fits?: (client: ClientKey) => boolean): T | undefined {
     for (const [client, line] of this.#lines) {
       if (fits?.(client) === false) continue

@@ -9,7 +9,7 @@ function fill(room: Room, client: number): number {
   return taken
 }
 
-test('each greedy client gets four fifths of what it finds, until the room is full', () => {
+test('FairShareQuota gives each greedy caller four fifths of the free capacity until none is left', () => {
   const room = new Room(125)
   assert.deepEqual(
     [1, 2, 3, 4, 5].map((client) => fill(room, client)),
@@ -17,7 +17,7 @@ test('each greedy client gets four fifths of what it finds, until the room is fu
   )
 })
 
-test('two greedy clients end with equal shares, although one came first', () => {
+test('FairShareQuota converges to equal shares for two greedy callers', () => {
   const room = new Room(90)
   const held = [fill(room, 0), fill(room, 1)]
   for (let turn = 0; turn < 200; turn++) {
@@ -28,7 +28,7 @@ test('two greedy clients end with equal shares, although one came first', () => 
   assert.ok(Math.abs((held[0] as number) - (held[1] as number)) <= 4, `${held}`)
 })
 
-test('a room is never overfull, and is whole again when all have left', () => {
+test('FairShareQuota never exceeds its capacity and recovers all of it on release', () => {
   const wishes = fc.array(fc.tuple(fc.nat(5), fc.integer({ min: 1, max: 60 })))
   fc.assert(
     fc.property(wishes, (all) => {

@@ -1,17 +1,23 @@
 /**
- * A limited number of places or bytes that all clients share. A fixed share for each client would leave most of the
- * room unused where all users come through one proxy. So the share depends on the free space: a client gets more
- * only while it holds at most four times as much as stays free (Choudhury and Hahne, "Dynamic queue length
- * thresholds for shared-memory packet switches", 1998).
+ * A fair-share quota: a limited number of slots or bytes that all callers share.
  *
- * One client alone gets four fifths. The last place is always left for a client that holds nothing.
+ * A fixed share per caller would leave most of the capacity unused when all traffic comes through one proxy.
+ * The share therefore depends on the free capacity: a caller gets more only while it holds at most four times
+ * as much as remains free (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet
+ * switches", 1998).
+ *
+ * A single caller can use four fifths. The last slot is always reserved for a caller that holds nothing.
  */
 
-/** Tells clients apart, also across processes: 32 bits of `clientKey`. Undefined for a process's own work. */
+/**
+ * Identifies a caller, also across processes: the 32-bit result of `toCallerKey`. Undefined for a process's
+ * own work.
+ */
 export type ClientKey = number | undefined
 
 const HELD_PER_FREE_MAX = 4
 
+/** Tracks how much of a shared capacity each caller holds, and decides who may acquire more. */
 export class Room {
   readonly #held = new Map<ClientKey, number>()
   #free: number
@@ -20,11 +26,15 @@ export class Room {
     this.#free = size
   }
 
+  /** Returns true if the caller may acquire `amount` more. */
   admits(client: ClientKey, amount = 1): boolean {
     return (this.#held.get(client) ?? 0) <= HELD_PER_FREE_MAX * (this.#free - amount)
   }
 
-  /** Never refuses, because admitted work may grow or return. New work asks `admits` first. */
+  /**
+   * Charges `amount` to the caller. It never fails, because admitted work may grow or resume. New work must
+   * check `admits` first.
+   */
   enter(client: ClientKey, amount = 1): void {
     const held = (this.#held.get(client) ?? 0) + amount
     this.#free -= amount
@@ -37,7 +47,7 @@ export class Room {
   }
 }
 
-/** FNV-1a of a client's address. Two clients with the same key only have one share together. */
+/** Hashes a caller's address with 32-bit FNV-1a. Callers whose keys collide merely share one quota. */
 export function clientKey(address: string): number {
   let hash = 0x811c9dc5
   for (let i = 0; i < address.length; i++) hash = Math.imul(hash ^ address.charCodeAt(i), 0x01000193)

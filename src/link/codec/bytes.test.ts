@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { BlockMemo, LinkReader, LinkWriter } from './bytes.ts'
 
-test('messages that are written at once, of any length beside what was expected, do not touch each other', () => {
+test('concurrent LinkWriters do not overwrite each other, whatever their expected sizes', () => {
   const block = { number: 7, hash: `0x${'ab'.repeat(32)}` as BlockHash }
   const message = fc.record({ expected: fc.nat(2_000), parts: fc.array(fc.uint8Array({ maxLength: 300 })) })
   fc.assert(
@@ -30,7 +30,7 @@ test('messages that are written at once, of any length beside what was expected,
   )
 })
 
-test('a text of any length and characters comes back as it was, beside whatever stands next to it', () => {
+test('LinkWriter.text round-trips any string without corrupting adjacent fields', () => {
   const text = fc.oneof(
     fc.string({ maxLength: 200 }),
     fc.string({ unit: 'grapheme', maxLength: 200 }),

@@ -1,4 +1,7 @@
-/** Little-endian primitives of the link: a writer that grows and a reader that refuses whatever does not fit. */
+/**
+ * Binary encoding primitives of the link protocol: a growable little-endian writer and a bounds-checked
+ * reader.
+ */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import { fromHex, fromUtf8, toHex, utf8 } from '#lib/bytes.ts'
@@ -7,12 +10,12 @@ import { Fault } from '#lib/fault.ts'
 const HASH_BYTES = 32
 const FIRST_BYTES = 256
 const TWO_TO_32 = 4_294_967_296
-/** A number must be exact in JavaScript: its upper half has at most 21 bits. */
+/** Exclusive limit for the upper half of a u64. With at most 21 bits there, the value is a safe integer. */
 const HIGH_HALF_END = 2_097_152
 
 /**
- * Caches a stream's last block reference and its encoding. Most answers name the same block as the previous
- * one.
+ * Caches the last block reference of a connection and its encoding, because consecutive responses usually
+ * refer to the same block.
  */
 export class BlockMemo {
   block: BlockRef | undefined
@@ -24,15 +27,18 @@ export class BlockMemo {
   }
 }
 
-/** Short messages lie one behind the other: a small array costs more to make than to fill. */
+/** Short messages share a slab, because allocating a small array costs more than filling it. */
 const SLAB_BYTES = 16 * 1024
 /** A message that is expected to be longer gets its own array. */
 const IN_SLAB_BYTES_MAX = 1_024
-/** Up to this a loop is faster than an encoder, which makes an array. */
+/** Up to this length a loop is faster than a text encoder, which allocates an array. */
 const LOOPED_CHARACTERS_MAX = 128
 let slab = new Uint8Array(SLAB_BYTES)
 let slabUsed = 0
 
+/**
+ * Writes the fields of one link message into a growable buffer. Methods chain, and `done` returns the bytes.
+ */
 export class LinkWriter {
   #bytes: Uint8Array
   #from = 0
@@ -62,7 +68,7 @@ export class LinkWriter {
   }
 
   u32(value: number): this {
-    assert(Number.isInteger(value) && value >= 0 && value < TWO_TO_32, 'a u32 is an integer in its range')
+    assert(Number.isInteger(value) && value >= 0 && value < TWO_TO_32, 'value is not a valid u32')
     const at = this.#grow(4)
     const bytes = this.#bytes
     bytes[at] = value
@@ -72,13 +78,13 @@ export class LinkWriter {
     return this
   }
 
-  /** An unsigned integer up to 2^53 − 1, in eight bytes. */
+  /** Writes an unsigned integer up to 2^53 − 1 as eight bytes. */
   u64(value: number): this {
-    assert(Number.isSafeInteger(value) && value >= 0, 'a u64 of the link is a safe integer')
+    assert(Number.isSafeInteger(value) && value >= 0, 'u64 value must be a non-negative safe integer')
     return this.u32(value % TWO_TO_32).u32(Math.floor(value / TWO_TO_32))
   }
 
-  /** Words without spaces. */
+  /** Writes a list of codes as one space-separated string. Codes must not contain spaces. */
   codes(codes: readonly string[] = []): this {
     return this.text(codes.join(' '))
   }
@@ -101,7 +107,7 @@ export class LinkWriter {
     return this
   }
 
-  /** u32 length, then the bytes. */
+  /** Writes a u32 length followed by the bytes. */
   sized(bytes: Uint8Array): this {
     return this.u32(bytes.length).raw(bytes)
   }
@@ -114,7 +120,7 @@ export class LinkWriter {
 
   hash(hash: BlockHash): this {
     const bytes = fromHex(hash)
-    assert(bytes.length === HASH_BYTES, 'a block hash has 32 bytes')
+    assert(bytes.length === HASH_BYTES, 'block hash must be 32 bytes')
     return this.raw(bytes)
   }
 
@@ -126,7 +132,7 @@ export class LinkWriter {
     return this
   }
 
-  /** 0, or 1 and the number. */
+  /** Writes 0 for undefined, or 1 followed by the number. */
   optionalU64(value: number | undefined): this {
     return value === undefined ? this.u8(0) : this.u8(1).u64(value)
   }
@@ -135,7 +141,7 @@ export class LinkWriter {
     return this.#bytes.subarray(this.#from, this.#length)
   }
 
-  /** Makes room for `count` bytes; where they begin. */
+  /** Reserves `count` bytes and returns their offset. */
   #grow(count: number): number {
     if (this.#length + count > this.#end) this.#widen(count)
     const at = this.#length
@@ -154,7 +160,11 @@ export class LinkWriter {
   }
 }
 
-/** Every method throws Fault wire/link where the bytes end early or hold what no writer writes. */
+/**
+ * Reads the fields of one link message in order.
+ *
+ * @throws Fault wire/link from any method, if the input is truncated or is not a valid encoding
+ */
 export class LinkReader {
   readonly #bytes: Uint8Array
   #at = 0
@@ -177,11 +187,11 @@ export class LinkReader {
   u64(): number {
     const low = this.u32()
     const high = this.u32()
-    if (high >= HIGH_HALF_END) throw malformed('a number above 2^53')
+    if (high >= HIGH_HALF_END) throw malformed('integer exceeds 2^53')
     return high * TWO_TO_32 + low
   }
 
-  /** Undefined for none. */
+  /** Reads a list of codes. Returns undefined if it is empty. */
   codes(): readonly string[] | undefined {
     const joined = this.text()
     return joined === '' ? undefined : joined.split(' ')
@@ -192,18 +202,18 @@ export class LinkReader {
     try {
       return fromUtf8(bytes)
     } catch (cause) {
-      throw malformed('a text that is not UTF-8', cause)
+      throw malformed('invalid UTF-8', cause)
     }
   }
 
-  /** Of the text or bytes that come next; they are not read yet. */
+  /** Returns the length of the next string or byte array without consuming it. */
   nextLength(): number {
     const length = this.u32()
     this.#at -= 4
     return length
   }
 
-  /** A view of the message's own bytes. */
+  /** Reads length-prefixed bytes. The result is a view into the message, not a copy. */
   sized(): Uint8Array {
     const length = this.u32()
     const at = this.#take(length)
@@ -225,7 +235,7 @@ export class LinkReader {
 
   flag(): boolean {
     const value = this.u8()
-    if (value > 1) throw malformed('a flag that is neither 0 nor 1')
+    if (value > 1) throw malformed('flag is neither 0 nor 1')
     return value === 1
   }
 
@@ -233,14 +243,17 @@ export class LinkReader {
     return this.flag() ? this.u64() : undefined
   }
 
-  /** The entry of a closed list at the index that is read. */
+  /** Reads a one-byte index and returns that entry of `list`. */
   oneOf<T>(list: readonly T[]): T {
     const value = list[this.u8()]
-    if (value === undefined) throw malformed('a variant that this version does not know')
+    if (value === undefined) throw malformed('unknown enum variant')
     return value
   }
 
-  /** Takes `bytes` where exactly they come next; else nothing is read. */
+  /**
+   * Consumes `bytes` if the input continues with exactly those bytes. Otherwise reads nothing and returns
+   * false.
+   */
   skip(bytes: Uint8Array): boolean {
     const at = this.#at
     if (bytes.length > this.#bytes.length - at) return false
@@ -253,7 +266,7 @@ export class LinkReader {
     return this.#at
   }
 
-  /** What was read from that place on; a copy. */
+  /** Returns a copy of the bytes read since offset `at`. */
   since(at: number): Uint8Array {
     return this.#bytes.slice(at, this.#at)
   }
@@ -263,17 +276,17 @@ export class LinkReader {
   }
 
   end(): void {
-    if (this.remaining() !== 0) throw malformed('bytes after its end')
+    if (this.remaining() !== 0) throw malformed('trailing bytes')
   }
 
   #take(count: number): number {
     const at = this.#at
-    if (count > this.#bytes.length - at) throw malformed('fewer bytes than it announces')
+    if (count > this.#bytes.length - at) throw malformed('unexpected end of input')
     this.#at = at + count
     return at
   }
 }
 
 export function malformed(what: string, cause?: unknown): Fault<'wire/link'> {
-  return new Fault('wire/link', `a message on the link holds ${what}: the stream is cut`, {}, { cause })
+  return new Fault('wire/link', `malformed link message, closing connection: ${what}`, {}, { cause })
 }

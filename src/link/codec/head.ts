@@ -1,9 +1,15 @@
-/** A decided head on the link: in statuses, and in each request that is to be answered at one. */
+/**
+ * Codec for heads on the link. A head appears in every status, and in every request that must be served at a
+ * specific head.
+ */
 import { type HeadMove, MOVE_BLOCKS_MAX } from '#chain/block/head-move.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type LinkReader, LinkWriter, malformed } from './bytes.ts'
 
-/** One decided state of the feed: the three tags, and the feed position that decided them. Heads are ordered by it alone. */
+/**
+ * The latest, safe and finalized blocks, with the feed position that decided them. Heads are ordered by
+ * position alone.
+ */
 export interface LinkHead {
   readonly position: number
   readonly head: BlockRef
@@ -12,8 +18,8 @@ export interface LinkHead {
 }
 
 /**
- * Caches the head of a stream's last request and its encoding. Most requests name the same head as the
- * previous one.
+ * Caches the head of a connection's last request and its encoding, because consecutive requests usually refer
+ * to the same head.
  */
 export interface HeadMemo {
   head?: LinkHead
@@ -56,11 +62,11 @@ export function readHead(reader: LinkReader): LinkHead {
   const safe = reader.block()
   const finalized = reader.block()
   if (finalized.number > safe.number || safe.number > head.number)
-    throw malformed('a head below its safe or finalized block')
+    throw malformed('head is below its safe or finalized block')
   return { position, head, safe, finalized }
 }
 
-/** Heads that one status names beside the newest one. */
+/** Maximum number of intermediate heads that a status lists in addition to the current one. */
 export const PASSED_HEADS_MAX = 8
 
 export function writePassed(out: LinkWriter, heads: readonly LinkHead[]): void {
@@ -70,11 +76,11 @@ export function writePassed(out: LinkWriter, heads: readonly LinkHead[]): void {
 
 export function readPassed(reader: LinkReader): readonly LinkHead[] {
   const count = reader.u8()
-  if (count > PASSED_HEADS_MAX) throw malformed(`a status that names ${count} heads`)
+  if (count > PASSED_HEADS_MAX) throw malformed(`status lists too many heads (${count})`)
   return Array.from({ length: count }, () => readHead(reader))
 }
 
-/** Numbers follow from the block below, so only hashes are written. */
+/** Writes a head move. Block numbers follow from the common ancestor, so only hashes are written. */
 export function writeMove(out: LinkWriter, { position, change }: HeadMove): void {
   out.u64(position).u8(change === 'cut' ? 1 : 0)
   if (change === 'cut') return
@@ -91,7 +97,7 @@ export function readMove(reader: LinkReader): HeadMove {
   const join = reader.block()
   const removed = readHashes(reader)
   const added = readHashes(reader)
-  if (removed.length + added.length > MOVE_BLOCKS_MAX) throw malformed('a move of too many blocks')
+  if (removed.length + added.length > MOVE_BLOCKS_MAX) throw malformed('head move has too many blocks')
   const above = (hash: BlockHash, i: number): BlockRef => ({ number: join.number + 1 + i, hash })
   return {
     position,
@@ -101,6 +107,6 @@ export function readMove(reader: LinkReader): HeadMove {
 
 function readHashes(reader: LinkReader): BlockHash[] {
   const count = reader.u32()
-  if (count > MOVE_BLOCKS_MAX) throw malformed(`a move of ${count} blocks`)
+  if (count > MOVE_BLOCKS_MAX) throw malformed(`head move has too many blocks (${count})`)
   return Array.from({ length: count }, () => reader.hash())
 }

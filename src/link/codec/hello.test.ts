@@ -21,11 +21,11 @@ const member = fc.record(
   { noNullPrototype: true },
 )
 
-test('the words of a member read back as they were written', () => {
+test('encodeMember and decodeMember round-trip', () => {
   fc.assert(fc.property(member, (words) => assert.deepEqual(decodeMember(encodeMember(words)), words)))
 })
 
-test('arbitrary bytes are words of a member or wire/link, never another failure', () => {
+test('decodeMember either decodes arbitrary bytes or throws wire/link', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (wild) => {
       try {

@@ -1,6 +1,6 @@
 /**
- * The first words of a replica or a master on the link, inside its welcome at the door `link`: which chain and cluster it belongs to, and the
- * options with which it decides its head.
+ * Codec for the member description that a replica or master sends in the handshake of the `link` service: its
+ * chain, its cluster, and the options that affect its choice of head.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { type Part, PARTS } from '#chain/part.ts'
@@ -17,23 +17,34 @@ export interface Member {
   readonly chainId: number
   readonly genesisHash: BlockHash
   readonly generation: number
-  /** Streams that this member has: one for each answer thread, at `streamAddress(address, 0 … streams - 1)`. */
+  /**
+   * Number of link connections that this member offers, one per RPC thread, at `streamAddress(address, 0 …
+   * streams - 1)`.
+   */
   readonly streams: number
-  /** Newest version of the feed's records that it reads. */
+  /** Newest feed record version that the member can read. */
   readonly recordVersion: number
-  /** Options that change which head it names, by their flags, in the order of the flags. A master has none, or {@link FOR_DEVELOPMENT}. */
+  /**
+   * Options that affect the choice of head, keyed and ordered by flag. A master has none, or {@link
+   * DEV_NODE_OPTIONS}.
+   */
   readonly headOptions: Readonly<Record<string, string>>
-  /** Of a replica; undefined means `all`. This and the next field travel among the options, which every release reads. */
+  /**
+   * The part of the chain that a replica stores; undefined means `all`. This field and the next are encoded
+   * among the options, which every release can read.
+   */
   readonly holds?: Part | undefined
   readonly keepsTrie?: boolean | undefined
 }
 
-/** Said by a master whose client changes its state without a block: replicas do not learn of it. */
+/**
+ * Sent by the master of a dev node, whose state can change without a block. Replicas do not see such changes.
+ */
 export const FOR_DEVELOPMENT = { client: 'development' } as const
 
 const HEAD_OPTIONS_MAX = 16
 
-/** Name and cluster are fields of the handshake itself. */
+/** A member without its name and cluster, which the handshake carries in its own fields. */
 export type MemberWords = Omit<Member, 'name' | 'cluster'>
 
 export function encodeMember(member: MemberWords): Uint8Array {
@@ -47,7 +58,11 @@ export function encodeMember(member: MemberWords): Uint8Array {
   return out.done()
 }
 
-/** @throws Fault wire/link */
+/**
+ * Decodes the member description of a handshake.
+ *
+ * @throws Fault wire/link
+ */
 export function decodeMember(bytes: Uint8Array): MemberWords {
   const reader = new LinkReader(bytes)
   const member = {
@@ -61,18 +76,18 @@ export function decodeMember(bytes: Uint8Array): MemberWords {
   }
   reader.end()
   if (member.streams === 0 || member.streams > STREAMS_MAX)
-    throw malformed(`a member of ${member.streams} streams`)
+    throw malformed(`invalid number of streams (${member.streams})`)
   return member
 }
 
 function sortOptions({ holds: word, trie, ...headOptions }: Member['headOptions']) {
   const holds = PARTS.find((part) => part === word)
-  if (holds !== word) throw malformed('a member that holds an unknown part')
+  if (holds !== word) throw malformed('member stores an unknown part of the chain')
   return { headOptions, ...(holds && { holds }), ...(trie !== undefined && { keepsTrie: true }) }
 }
 
 function readOptions(reader: LinkReader): Readonly<Record<string, string>> {
   const count = reader.u8()
-  if (count > HEAD_OPTIONS_MAX) throw malformed(`a member with ${count} options`)
+  if (count > HEAD_OPTIONS_MAX) throw malformed(`too many head options (${count})`)
   return Object.fromEntries(Array.from({ length: count }, () => [reader.text(), reader.text()]))
 }

@@ -34,14 +34,14 @@ import {
 import { createHeadMemo, type LinkHead, PASSED_HEADS_MAX } from './head.ts'
 import { CLIENT_STATES } from './master-status.ts'
 
-/** As one array, as a transport puts them together. */
+/** Encodes into one array, as a transport would join the parts. */
 const encodeAnswer = (answer: LinkAnswer): Uint8Array => concatBytes(...answerParts(answer))
 const encodeToCaller = (message: ToCaller): Uint8Array =>
   message.kind === 'piece'
     ? concatBytes(...encodePiece(message.id, { last: message.last, parts: [message.bytes] }))
     : encodeShort(message)
 
-/** What a receiver reads of an answer that a sender cuts. */
+/** Returns the pieces of a response as the receiver decodes them. */
 function piecesOf(id: number, answer: LinkAnswer): Piece[] {
   return [...pieceParts(answerParts(answer))].map((piece) => {
     const message = decodeToCaller(concatBytes(...encodePiece(id, piece)))
@@ -53,7 +53,7 @@ function piecesOf(id: number, answer: LinkAnswer): Piece[] {
 
 const chunks = createChunks(CHUNK_BYTES, 16)
 
-/** As a transport lends a message: its bytes are others afterwards. */
+/** Adds a piece and then overwrites its bytes, as a transport that reuses its buffer does. */
 function addLent(collector: AnswerCollector, piece: Piece): LinkAnswer | undefined {
   const bytes = piece.bytes.slice()
   const answer = collector.add({ ...piece, bytes })
@@ -153,11 +153,11 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
   record({ kind: fc.constant('pending'), transactions: fc.array(record({ hash, ageMs: u32 })) }),
 )
 
-test('every message to a replica reads back as it was written', () => {
+test('every message to a server round-trips', () => {
   fc.assert(fc.property(toPort, (m) => assert.deepEqual(decodeToPort(encodeToPort(m)), m)))
 })
 
-test('requests of one stream read back as they were written, whatever heads were named before', () => {
+test('requests that share a HeadMemo round-trip, whichever heads preceded them', () => {
   const request = record({
     kind: fc.constant('request'),
     id: u32,
@@ -179,11 +179,11 @@ test('requests of one stream read back as they were written, whatever heads were
   )
 })
 
-test('every message to a gateway reads back as it was written', () => {
+test('every message to a caller round-trips', () => {
   fc.assert(fc.property(toCaller, (m) => assert.deepEqual(decodeToCaller(encodeToCaller(m)), m)))
 })
 
-test('a message that is cut short or has a byte too many is refused as a whole', () => {
+test('decoding rejects truncated messages and trailing bytes', () => {
   fc.assert(
     fc.property(toCaller, fc.nat(), (message, at) => {
       const whole = encodeToCaller(message)
@@ -194,7 +194,7 @@ test('a message that is cut short or has a byte too many is refused as a whole',
   )
 })
 
-test('arbitrary bytes are a message or wire/link, never another failure', () => {
+test('decoders either decode arbitrary bytes or throw wire/link', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), (wild) => {
       for (const decode of [decodeToCaller, decodeToPort])
@@ -207,7 +207,7 @@ test('arbitrary bytes are a message or wire/link, never another failure', () => 
   )
 })
 
-test('a move of more blocks than its limit is refused', () => {
+test('decodeToCaller rejects a head move with too many blocks', () => {
   const blocks = Array.from({ length: MOVE_BLOCKS_MAX + 1 }, (_, i) => ({
     number: i + 1,
     hash: toHex(new Uint8Array(32).fill(i)) as BlockHash,
@@ -237,7 +237,7 @@ const answer = record(
   { requiredKeys: ['batch', 'items'] },
 )
 
-test('answers come together from pieces that are interleaved on the stream', () => {
+test('ResponseCollector reassembles interleaved responses', () => {
   fc.assert(
     fc.property(fc.array(answer, { minLength: 1, maxLength: 5 }), (answers) => {
       const collector = createAnswerCollector(chunks)
@@ -257,7 +257,7 @@ test('answers come together from pieces that are interleaved on the stream', () 
   )
 })
 
-test('a big answer travels in pieces of at most 64 KiB and comes together', () => {
+test('a large response is split into pieces of at most 64 KiB and reassembled', () => {
   const big = { batch: false, items: [{ kind: 'answered', json: 'é'.repeat(200_000) }] } as const
   const pieces = piecesOf(7, big)
   assert(pieces.length > 6)
@@ -269,7 +269,7 @@ test('a big answer travels in pieces of at most 64 KiB and comes together', () =
   assert.deepEqual(joinParts(item.parts), utf8(big.items[0].json))
 })
 
-test('long answers lie in chunks, which are taken again once they are given back or nobody waits for them', () => {
+test('ResponseCollector reuses the chunks of freed or dropped responses', () => {
   const made: Uint8Array[] = []
   const free = new Set<Uint8Array>()
   const counted: Chunks = {
@@ -304,7 +304,7 @@ test('long answers lie in chunks, which are taken again once they are given back
   assert(made.length > 8 && made.length < 20)
 })
 
-test('an answer that is bytes is on the wire what its text would be', () => {
+test('an encoded item has the same wire format as its JSON text', () => {
   fc.assert(
     fc.property(fc.string(), (json) => {
       const parts = [json.slice(0, 3), utf8(json.slice(3, 5)), json.slice(5)]
@@ -314,7 +314,7 @@ test('an answer that is bytes is on the wire what its text would be', () => {
   )
 })
 
-test('a batch has no limit of its own below what is held for all answers of a link', () => {
+test('ResponseCollector limits a batch only by the total buffer size of the link', () => {
   const item: LinkItem = { kind: 'encoded', parts: [new Uint8Array(COLLECTED_BYTES_MAX / 2 - 100).fill(7)] }
   const collector = createAnswerCollector(chunks)
   let answer: LinkAnswer | undefined
@@ -322,7 +322,7 @@ test('a batch has no limit of its own below what is held for all answers of a li
   assert.deepEqual(answer?.items, [item, item])
 })
 
-test('an endless answer is refused at its limit', () => {
+test('ResponseCollector rejects a response that exceeds the buffer limit', () => {
   const collector = createAnswerCollector(chunks)
   const piece = { id: 1, last: false, bytes: new Uint8Array(PIECE_BYTES_MAX) }
   assert.throws(() => {
@@ -334,7 +334,7 @@ function isLinkFault(thrown: unknown): boolean {
   return thrown instanceof Fault && thrown.code === 'wire/link'
 }
 
-test("a replica's streams listen at the next ports, or at the next names of its socket", () => {
+test('streamAddress returns consecutive ports or numbered socket paths', () => {
   const three = (first: string): string[] => [0, 1, 2].map((n) => streamAddress(first, n))
   assert.deepEqual(three('127.0.0.1:8556'), ['127.0.0.1:8556', '127.0.0.1:8557', '127.0.0.1:8558'])
   assert.deepEqual(three('[::1]:8556'), ['[::1]:8556', '[::1]:8557', '[::1]:8558'])

@@ -27,15 +27,21 @@ import {
   writePending,
 } from './master-status.ts'
 
-/** Longest time between two statuses of one port. */
+/** Maximum interval between two statuses of a server. */
 export const STATUS_EVERY_MS = 100
-/** A caller in the role `operator` only watches. It gets each new head at once, but only one in so many heartbeats. */
+/**
+ * A caller in the `operator` role only observes. It receives each new head immediately, but only every nth
+ * heartbeat.
+ */
 export const HEARTBEATS_FOR_OPERATORS = 3
 
 export type ToPort =
   | LinkRequest
   | { readonly kind: 'cancel'; readonly id: number }
-  /** The reader of a long answer has consumed `bytes` more bytes, so the port may send that many more. */
+  /**
+   * Flow control: the reader of a long response has consumed `bytes` more bytes, so the server may send that
+   * many more.
+   */
   | { readonly kind: 'taken'; readonly id: number; readonly bytes: number }
   | { readonly kind: 'askFeedEnd'; readonly nonce: number }
   /** Subscribes to the moves of the cluster's head. The recent moves are sent first. */
@@ -49,13 +55,16 @@ export type ToPort =
 export interface LinkRequest {
   readonly kind: 'request'
   readonly id: number
-  /** A replica answers in the view of exactly this head. Undefined: a master passes the call to its execution client. */
+  /**
+   * The head at which a replica must serve the request. If undefined, a master forwards the call to its
+   * execution client.
+   */
   readonly head: LinkHead | undefined
-  /** What is left of the request's time when it is sent. */
+  /** Time remaining until the deadline when the request is sent. */
   readonly deadlineMs: number
   /** JSON text of one call or of a batch. */
   readonly body: Uint8Array
-  /** Of the caller's span (W3C Trace Context), where the request is traced. */
+  /** The caller's span (W3C Trace Context), if the request is traced. */
   readonly traceparent?: string | undefined
   /** The key of the user's client (lib/fairness/room.ts). */
   readonly client?: number | undefined
@@ -65,20 +74,26 @@ export type ToCaller =
   | ReplicaStatus
   | MasterStatus
   | ({ readonly kind: 'piece' } & Piece)
-  /** The asked head is not readable here: not applied yet, reorganised away, or below the horizon. */
+  /**
+   * The requested head cannot be read here: it is not applied yet, was reorged out, or is older than the
+   * state history.
+   */
   | { readonly kind: 'notHeld'; readonly id: number }
   | { readonly kind: 'refused'; readonly id: number; readonly why: Refusal }
-  /** One past the feed's last position, read after the ask came. */
+  /** One past the last feed position, read after the request arrived. */
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number }
-  /** Comes before the first status that names its head or a later one. */
+  /** Sent before the first status that reports this head or a later one. */
   | ({ readonly kind: 'headMoved' } & HeadMove)
   /** The first message may be empty; it confirms that the master is listening to its client. */
   | { readonly kind: 'pending'; readonly transactions: readonly PendingTransaction[] }
 
-/** Streams of one member at most. */
+/** Maximum number of link connections per member. */
 export const STREAMS_MAX = 64
 
-/** Address of the nth stream, where the first is at `first`: the next ports, or the next names of the socket. */
+/**
+ * Returns the address of a member's nth link connection, counted from 0: the first port plus `n`, or the
+ * first socket path with the suffix `.n`.
+ */
 export function streamAddress(first: string, n: number): string {
   if (n === 0) return first
   if (first.startsWith('unix:')) return `${first}.${n}`
@@ -89,7 +104,10 @@ export function streamAddress(first: string, n: number): string {
 export interface ReplicaStatus {
   readonly kind: 'status'
   readonly phase: LinkPhase
-  /** Every head decided before this feed position is applied: one past the last applied position, and not past a head that is held back. */
+  /**
+   * Every head decided before this feed position is applied. It is one past the last applied position, but
+   * never past a head that is held back.
+   */
   readonly applied: number
   readonly head: LinkHead
   /** Highest block number that any master announced. */
@@ -97,7 +115,7 @@ export interface ReplicaStatus {
   readonly verifiedNumber: number | undefined
   /** Requests running now. */
   readonly inFlight: number
-  /** Oldest block whose state can be read; oldest whose header, body and receipts can. */
+  /** Oldest block whose state is readable. `chainFrom` is the oldest whose header, body and receipts are. */
   readonly historyFrom: number
   readonly chainFrom: number
   /**
@@ -106,49 +124,60 @@ export interface ReplicaStatus {
    */
   readonly feedFirst?: number | undefined
   readonly feedCoverSeconds?: number | undefined
-  /** Whole seconds since the replica heard a record of the feed. */
+  /** Whole seconds since the replica last received a feed record. */
   readonly feedSilentSeconds?: number | undefined
-  /** Codes of the conditions that it is in (telemetry/condition-table.ts), as texts: another release may know others. Undefined for none. */
+  /**
+   * Codes of the active conditions (telemetry/condition-table.ts), or undefined if there are none. They are
+   * strings because another release may define others.
+   */
   readonly conditions?: readonly string[] | undefined
-  /** Heads that were decided since the last status and are passed already, the newest ones. Gateways compare what replicas say of each position. */
+  /**
+   * The most recent heads that were decided and superseded since the last status. Gateways compare what
+   * replicas report for each position.
+   */
   readonly passed: readonly LinkHead[]
-  /** Since its store had this head. An age and not a time: no clock of another machine is needed. Undefined where that is not known. */
+  /**
+   * Time since the store reached this head, if known. An age rather than a timestamp, so that clocks need not
+   * agree.
+   */
   readonly headAgeMs?: number | undefined
-  /** The store began without a state, beside a running node. */
+  /** True if the store has partial state, because it started empty next to a running node. */
   readonly hasHoles?: boolean | undefined
   /**
-   * The oldest copied block, below `chainFrom`. `chainFrom` does not decrease as blocks are copied. A gateway
-   * assumes that an answer has searched all blocks from `chainFrom` on, even if the answer is older than this
-   * status.
+   * Oldest backfilled block, below `chainFrom`. Backfill does not lower `chainFrom`, because a gateway
+   * assumes that a response covers all blocks from `chainFrom` on, even if the response predates this status.
    */
   readonly olderFrom?: number | undefined
   readonly fills?: readonly Fill[] | undefined
-  /** Feed position of the join point that it offers to new replicas. */
+  /** Feed position of the join point that the replica offers to new replicas. */
   readonly joinFrom?: number | undefined
 }
 
-/** How far a replica is with a copy of something from before its feed. */
+/** Progress of a replica's state sync or backfill of data from before the start of its feed. */
 export interface Fill {
-  /** `state`, `history` or `index`. Another release may know others. */
+  /** `state`, `history` or `index`. Another release may define others. */
   readonly what: string
-  /** 1,000 only when it is whole. */
+  /** Reaches 1,000 only on completion. */
   readonly permille: number
-  /** 0 without an estimate. */
+  /** 0 if there is no estimate. */
   readonly secondsLeft: number
 }
 
 export const LINK_PHASES = ['ready', 'catchingUp', 'draining'] as const
 export type LinkPhase = (typeof LINK_PHASES)[number]
 export const REFUSALS = ['overloaded', 'draining', 'failed'] as const
-/** `failed`: a bug or a broken disk at the replica; another one may answer. */
+/**
+ * Why a server rejected a request. `failed` means a bug or disk failure on this member, so another one may
+ * succeed.
+ */
 export type Refusal = (typeof REFUSALS)[number]
 
-/** What a request has beside its body. */
+/** Bit flags for the optional fields of a request. */
 const HAS_HEAD = 1
 const IS_TRACED = 2
 const HAS_CLIENT = 4
 
-/** Room for all fields except the body; a request names three blocks. */
+/** Capacity for all fields except the body. A request contains three block references. */
 const ENVELOPE_BYTES = 160
 
 const TO_PORT = ['request', 'cancel', 'askFeedEnd', 'taken', 'wantMoves', 'wantPending'] as const
@@ -193,7 +222,11 @@ export function encodeToPort(message: ToPort, memo?: HeadMemo): Uint8Array {
   }
 }
 
-/** A request's body is a view of `bytes`. @throws Fault wire/link */
+/**
+ * Decodes a message from a caller. The body of a request is a view into `bytes`.
+ *
+ * @throws Fault wire/link
+ */
 export function decodeToPort(bytes: Uint8Array, memo?: HeadMemo): ToPort {
   const reader = new LinkReader(bytes)
   const message = readToPort(reader, memo)
@@ -208,7 +241,7 @@ function readToPort(reader: LinkReader, memo: HeadMemo | undefined): ToPort {
       const id = reader.u32()
       const deadlineMs = reader.u32()
       const flags = reader.u8()
-      if (flags > HAS_HEAD + IS_TRACED + HAS_CLIENT) throw malformed(`a request with the flags ${flags}`)
+      if (flags > HAS_HEAD + IS_TRACED + HAS_CLIENT) throw malformed(`unknown request flags ${flags}`)
       const head = (flags & HAS_HEAD) === 0 ? undefined : readKnownHead(reader, memo)
       const traced = (flags & IS_TRACED) === 0 ? undefined : { traceparent: reader.text() }
       const client = (flags & HAS_CLIENT) === 0 ? undefined : reader.u32()
@@ -248,7 +281,7 @@ export function encodeToCaller(message: Exclude<ToCaller, { kind: 'piece' }>): U
   }
 }
 
-/** Encodes a piece of an answer: an envelope, then the given parts without copying. */
+/** Encodes one piece of a response: an envelope, followed by `parts` without copying. */
 export function encodePiece(id: number, { last, parts }: PieceParts): Uint8Array[] {
   const length = parts.reduce((sum, part) => sum + part.length, 0)
   const out = new LinkWriter(PIECE_ENVELOPE_BYTES).u8(TO_CALLER.indexOf('piece'))
@@ -263,7 +296,11 @@ export function encodePiece(id: number, { last, parts }: PieceParts): Uint8Array
 }
 const PIECE_ENVELOPE_BYTES = 10
 
-/** A piece's bytes are a view of `bytes`. @throws Fault wire/link */
+/**
+ * Decodes a message from a server. The bytes of a piece are a view into `bytes`.
+ *
+ * @throws Fault wire/link
+ */
 export function decodeToCaller(bytes: Uint8Array): ToCaller {
   const reader = new LinkReader(bytes)
   const message = readToCaller(reader)

@@ -1,6 +1,7 @@
 /**
- * What a master tells on the link: its status, with the head that it judges from the feed itself and whether its execution client can be
- * asked, and the client's pending transactions.
+ * Codec for the link messages that only a master sends: its status and its execution client's pending
+ * transactions. The status contains the head that the master derives from the feed, and the state of its
+ * client.
  */
 import { fromHex, type Hex } from '#lib/bytes.ts'
 import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
@@ -11,36 +12,42 @@ export interface MasterStatus {
   readonly phase: 'ready' | 'draining'
   /** One past the last feed position that the master has read. */
   readonly applied: number
-  /** Undefined after a start, until the next head is decided: its position is not kept. */
+  /** Undefined from startup until the next head is decided, because the head's position is not persisted. */
   readonly head: LinkHead | undefined
-  /** Heads that were decided before it, the newest ones. */
+  /** The most recent heads that were decided before `head`. */
   readonly passed: readonly LinkHead[]
-  /** Calls of its client that run now. */
+  /** Number of calls in flight to the execution client. */
   readonly inFlight: number
   readonly client: ClientStanding
-  /** The master that publishes at once, as this one judges from the feed. Undefined where that is not known. */
+  /**
+   * The master that publishes without delay, according to this master's view of the feed. Undefined if
+   * unknown.
+   */
   readonly leader?: string | undefined
-  /** As in a replica's status. */
+  /** Codes of the active conditions, as in a replica's status. */
   readonly conditions?: readonly string[] | undefined
   readonly dispute?: DisputeReport | undefined
 }
 
-/** The dispute that stops the head, for operators. */
+/** Describes, for operators, a dispute between masters that stalls the head. */
 export interface DisputeReport {
   readonly block: number
-  /** A sentence with both masters, their levels, and the first key in which their deltas differ. */
+  /** A sentence naming both masters, their levels, and the first key at which their deltas differ. */
   readonly text: string
 }
 
 export interface ClientStanding {
   readonly state: ClientState
-  /** Of its head, as the master has seen it last. */
+  /** The client's head number, as last seen by the master. */
   readonly number: number
-  /** Blocks below the highest head that is decided on the feed. */
+  /** Number of blocks by which the client lags the highest head decided on the feed. */
   readonly behind: number
 }
 
-/** `maintained`: it may stall, under a lease. `silent`: it is connected and answers nothing. */
+/**
+ * States of an execution client. `there`: connected. `maintained`: under a maintenance lease, so it may
+ * stall. `silent`: connected but unresponsive. `away`: unreachable.
+ */
 export const CLIENT_STATES = ['there', 'maintained', 'silent', 'away'] as const
 export type ClientState = (typeof CLIENT_STATES)[number]
 const PHASES = ['ready', 'draining'] as const
@@ -73,14 +80,14 @@ export function readMasterStatus(reader: LinkReader): MasterStatus {
   }
 }
 
-/** Transactions of one message. */
+/** Maximum number of pending transactions per message. */
 export const PENDING_TOLD_MAX = 1_024
 /** Hash and age. */
 const ENTRY_BYTES = 32 + 4
 
 export interface PendingTransaction {
   readonly hash: Hex
-  /** Since the client announced it. */
+  /** Time since the client announced the transaction. */
   readonly ageMs: number
 }
 
@@ -93,9 +100,12 @@ export function writePending(out: LinkWriter, transactions: readonly PendingTran
 export function readPending(reader: LinkReader): readonly PendingTransaction[] {
   const count = reader.u32()
   if (count > PENDING_TOLD_MAX || count * ENTRY_BYTES > reader.remaining())
-    throw malformed(`${count} pending transactions`)
+    throw malformed(`invalid number of pending transactions (${count})`)
   return Array.from({ length: count }, () => ({ hash: reader.hash(), ageMs: reader.u32() }))
 }
 
-/** A master's response with a result is this text, the result's JSON, and `}`. So a gateway need not parse it. */
+/**
+ * A master's successful response is always this prefix, the JSON result, and `}`, so a gateway need not parse
+ * it.
+ */
 export const BEFORE_RESULT = '{"jsonrpc":"2.0","id":1,"result":'

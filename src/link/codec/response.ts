@@ -1,8 +1,10 @@
 /**
- * Answers on the link. An answer travels in pieces, so that a large one does not delay small ones on the same
- * stream. The sender sends one piece of each waiting answer in turn, and the receiver collects them by
- * request id. Neither end concatenates long data: sent pieces are views of the encoded bytes, and received
- * pieces are held in pooled chunks.
+ * Codec for responses on the link.
+ *
+ * A response is split into pieces so that a large one does not delay small ones on the same connection. The
+ * sender interleaves the pieces of all pending responses, and the receiver reassembles them by request id.
+ * Neither end concatenates long data: sent pieces are views of the encoded bytes, and received pieces are
+ * held in pooled chunks.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
@@ -11,28 +13,38 @@ import type { Chunks } from '#lib/chunks.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import { BlockMemo, LinkReader, LinkWriter, malformed } from './bytes.ts'
 
-/** Bytes of one piece: 64 KiB with its envelope. */
+/** Maximum payload of a piece, which is at most 64 KiB with its envelope. */
 export const PIECE_BYTES_MAX = 64 * 1024 - 16
-/** A longer text stays bytes: the gateway passes it on unread. */
+/** Longer items are not decoded to strings, because the gateway passes them on without reading them. */
 const TEXT_BYTES_MAX = 1_024
-/** Bytes that a receiver holds of all unfinished answers of one link. A long single answer of a replica is passed on instead. */
+/**
+ * Limit on the bytes that a receiver buffers for all incomplete responses of one link. A replica's long
+ * single response is streamed instead.
+ */
 export const COLLECTED_BYTES_MAX = 64 * 1024 * 1024
 /** Parts up to this length are copied onto the end of the preceding bytes. */
 const COPIED_BYTES_MAX = 4_096
-/** Of the chunks that answers are collected in: two hold a piece. */
+/** Size of the pooled chunks that buffer responses. Two chunks hold one piece. */
 export const CHUNK_BYTES = PIECE_BYTES_MAX / 2
 
-/** The shape of `Answer` in rpc/answer.ts, which this layer may not name. */
+/** Mirrors `RpcResponse` of rpc/response.ts, which this layer may not import. */
 export interface LinkAnswer {
   readonly batch: boolean
   readonly items: readonly LinkItem[]
   readonly block?: BlockRef
   readonly verifiedNumber?: number
-  /** Gives back the chunks in which encoded items lie, after their last read. Without this call they wait for the garbage collector. */
+  /**
+   * Returns the chunks of encoded items to their pool. Call it after the last read, or they are left to the
+   * garbage collector.
+   */
   readonly free?: () => void
 }
 
-/** The response of a master to its only call, as text. Undefined where it says `retry`. */
+/**
+ * Returns the JSON text of a master's response to a single call, and frees its buffers.
+ *
+ * @returns undefined if the item carries no result or error to pass on, as with `retry`
+ */
 export function responseText({ items: [item], free }: LinkAnswer): string | undefined {
   if (item?.kind !== 'answered' && item?.kind !== 'encoded') return undefined
   const text = item.kind === 'answered' ? item.json : fromUtf8(joinParts(item.parts))
@@ -43,19 +55,19 @@ export function responseText({ items: [item], free }: LinkAnswer): string | unde
 export type LinkItem =
   | { readonly kind: 'answered'; readonly json: string }
   | { readonly kind: 'encoded'; readonly parts: Parts }
-  /** The only item of its answer. */
+  /** Always the only item of its response. */
   | { readonly kind: 'streamed'; readonly stream: ByteStream }
   | { readonly kind: 'silent' }
   | { readonly kind: 'forward'; readonly request: string; readonly otherwise: string }
   | { readonly kind: 'retry'; readonly json: string }
 
 const KINDS = ['answered', 'silent', 'forward', 'retry', 'streamed'] as const
-/** A replica's single item up to this length is collected whole; the gateway passes a longer one on as it comes. */
+/** A replica's single item is buffered up to this length. The gateway streams longer ones as they arrive. */
 export const WHOLE_BYTES_MAX = 1024 * 1024
 
 /**
- * The answer's bytes as consecutive parts. Long encoded items are not copied. The bytes of a streamed item
- * follow these, up to the last piece.
+ * Encodes a response as consecutive byte arrays, without copying long encoded items. The bytes of a streamed
+ * item follow these arrays, up to the last piece.
  */
 export function encodeAnswer(answer: LinkAnswer, memo?: BlockMemo): Uint8Array[] {
   const done: Uint8Array[] = []
@@ -66,7 +78,7 @@ export function encodeAnswer(answer: LinkAnswer, memo?: BlockMemo): Uint8Array[]
   out.optionalU64(answer.verifiedNumber)
   out.u32(answer.items.length)
   for (const item of answer.items) {
-    // Long or short, on the wire an answer is its bytes.
+    // Encoded and text items have the same wire format.
     out.u8(KINDS.indexOf(item.kind === 'encoded' ? 'answered' : item.kind))
     if (item.kind === 'forward') out.text(item.request).text(item.otherwise)
     else if (item.kind === 'encoded') {
@@ -86,7 +98,7 @@ export function encodeAnswer(answer: LinkAnswer, memo?: BlockMemo): Uint8Array[]
   return done
 }
 
-/** The size of an answer whose texts are ASCII, without its encoded items. */
+/** Estimates the encoded size, assuming ASCII text and excluding encoded items. */
 function expectedBytes({ items }: LinkAnswer): number {
   let bytes = 64
   for (const item of items) bytes += item.kind === 'answered' ? 5 + item.json.length : 64
@@ -94,6 +106,8 @@ function expectedBytes({ items }: LinkAnswer): number {
 }
 
 /**
+ * Decodes a complete response.
+ *
  * @param keep copies an encoded item's bytes if `bytes` is borrowed
  * @throws Fault wire/link
  */
@@ -101,12 +115,12 @@ function decodeAnswer(bytes: Uint8Array, memo: BlockMemo, keep?: (bytes: Uint8Ar
   const reader = new LinkReader(bytes)
   const head = readHead(reader, memo)
   const count = reader.u32()
-  if (count > reader.remaining()) throw malformed('more items than bytes')
+  if (count > reader.remaining()) throw malformed('item count exceeds message length')
   const items: LinkItem[] = []
   for (let i = 0; i < count; i++) items.push(decodeItem(reader, keep))
   reader.end()
   const { batch, block, verifiedNumber } = head
-  // A replica's answer has both, and a literal is much cheaper than a spread.
+  // A replica's response has both fields, and an object literal is much cheaper than a spread.
   return block && verifiedNumber !== undefined ? { batch, block, verifiedNumber, items } : { ...head, items }
 }
 
@@ -125,7 +139,7 @@ function readHead(reader: LinkReader, memo: BlockMemo | undefined): Omit<LinkAns
 function decodeItem(reader: LinkReader, keep = asItIs): LinkItem {
   const kind = reader.oneOf(KINDS)
   if (kind === 'silent') return { kind }
-  if (kind === 'streamed') throw malformed('a stream in an answer that is whole')
+  if (kind === 'streamed') throw malformed('streamed item in a buffered response')
   if (kind === 'forward') return { kind, request: reader.text(), otherwise: reader.text() }
   if (kind === 'answered' && reader.nextLength() > TEXT_BYTES_MAX)
     return { kind: 'encoded', parts: keep(reader.sized()) }
@@ -133,14 +147,19 @@ function decodeItem(reader: LinkReader, keep = asItIs): LinkItem {
 }
 const asItIs = (bytes: Uint8Array): Parts => [bytes]
 
-/** The beginning of an answer that is too long to be collected. */
+/** The start of a response that is too long to buffer. */
 export interface Begun {
   readonly head: Omit<LinkAnswer, 'items'>
-  /** The first bytes of its only item, a view of the piece. */
+  /** The first bytes of its only item, as a view into the piece. */
   readonly bytes: Uint8Array
 }
 
-/** Reads the first of several pieces. Undefined where the answer is to be collected. @throws Fault wire/link */
+/**
+ * Inspects the first of several pieces and returns the start of a stream, or undefined if the response should
+ * be buffered.
+ *
+ * @throws Fault wire/link
+ */
 export function readBegun(bytes: Uint8Array, memo: BlockMemo): Begun | undefined {
   const reader = new LinkReader(bytes)
   const head = readHead(reader, memo)
@@ -150,20 +169,20 @@ export function readBegun(bytes: Uint8Array, memo: BlockMemo): Begun | undefined
   return isLong ? { head, bytes: bytes.subarray(reader.at()) } : undefined
 }
 
-/** A piece as it is read. */
+/** A received piece. */
 export interface Piece {
   readonly id: number
   readonly last: boolean
   readonly bytes: Uint8Array
 }
 
-/** A piece to be sent: views of the answer's parts. */
+/** A piece to send, as views into the encoded response. */
 export interface PieceParts {
   readonly last: boolean
   readonly parts: readonly Uint8Array[]
 }
 
-/** The pieces of an answer, in order; at least one. */
+/** Splits an encoded response into pieces. Yields at least one. */
 export function* piecesOf(answer: readonly Uint8Array[]): Generator<PieceParts> {
   let parts: Uint8Array[] = []
   let room = PIECE_BYTES_MAX
@@ -182,22 +201,27 @@ export function* piecesOf(answer: readonly Uint8Array[]): Generator<PieceParts> 
   yield { last: true, parts }
 }
 
-/** Puts the pieces of one stream together again. */
+/** Reassembles responses from the pieces received on one connection. */
 export interface AnswerCollector {
   /**
-   * The answer when `piece`, whose bytes are copied where they are kept, completes it.
-   * @throws Fault wire/link where all unfinished answers are too large
+   * Adds a piece, copying any bytes that must be retained, and returns the response if it is now complete.
+   *
+   * @throws Fault wire/link if the incomplete responses together exceed the buffer limit
    */
   add(piece: Piece): LinkAnswer | undefined
-  /** A piece of this answer has come before. */
+  /** Returns true if an earlier piece of this response is buffered. */
   has(id: number): boolean
-  /** Bytes of an unfinished answer. */
+  /** Returns the number of bytes buffered for an incomplete response. */
   bytesOf(id: number): number
-  /** Forgets the pieces of a cancelled request. */
+  /** Discards the pieces of a cancelled request. */
   drop(id: number): void
 }
 
-/** @param chunks of CHUNK_BYTES; several collectors may have them together */
+/**
+ * Creates the collector of one connection.
+ *
+ * @param chunks pool of CHUNK_BYTES buffers, which several collectors may share
+ */
 export function createAnswerCollector(chunks: Chunks): AnswerCollector {
   const memo = new BlockMemo()
   const unfinished = new TransientMap<number, Kept>()
@@ -208,7 +232,7 @@ export function createAnswerCollector(chunks: Chunks): AnswerCollector {
     forget(id, kept)
     kept.free()
   }
-  /** Where the long items of an answer in one piece lie. */
+  /** Holds the long items of a single-piece response while it is decoded. */
   let short: Kept | undefined
   const keep = (item: Uint8Array): Parts => (short ??= new Kept(chunks)).add(item)
   const decodeShort = (bytes: Uint8Array): LinkAnswer => {
@@ -231,7 +255,7 @@ export function createAnswerCollector(chunks: Chunks): AnswerCollector {
       if (last && before === undefined) return decodeShort(bytes)
       const kept = before ?? new Kept(chunks)
       if (collectedBytes + bytes.length > COLLECTED_BYTES_MAX)
-        throw malformed('more unfinished answers than fit')
+        throw malformed('incomplete responses exceed the buffer limit')
       if (before === undefined) unfinished.set(id, kept)
       kept.add(bytes)
       collectedBytes += bytes.length
@@ -250,7 +274,7 @@ function freeing(answer: LinkAnswer, kept: Kept): LinkAnswer {
   return Object.assign(answer, { free: () => kept.free() })
 }
 
-/** Bytes of one answer, copied from what was lent. */
+/** Holds the bytes of one response, copied from borrowed buffers into pooled chunks. */
 export class Kept {
   readonly parts: Uint8Array[] = []
   length = 0
@@ -261,7 +285,7 @@ export class Kept {
     this.#chunks = chunks
   }
 
-  /** The parts that hold them now. */
+  /** Appends a copy of `bytes` and returns the parts that hold the copy. */
   add(bytes: Uint8Array): Uint8Array[] {
     const from = this.parts.length
     const { bytesEach } = this.#chunks
@@ -287,7 +311,10 @@ export class Kept {
   }
 }
 
-/** One long item, which is not needed in one piece; undefined for any other answer. */
+/**
+ * Decodes a response with one long item without concatenating its chunks. Returns undefined for any other
+ * response.
+ */
 function decodeSingle(
   [first, ...others]: readonly Uint8Array[],
   length: number,

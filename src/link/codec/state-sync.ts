@@ -1,6 +1,9 @@
 /**
- * The messages at the door `state` (net/exchange.ts). A request is the RLP of its name and its fields, and a
- * response the RLP of its fields. The table below is the format: fields stand in its order.
+ * Protocol of the `state` service (net/exchange.ts), over which members fetch state, blocks and snapshot
+ * objects from each other.
+ *
+ * A request is the RLP of its name and its fields, and a response is the RLP of its fields. `MESSAGES`
+ * defines the format: fields are encoded in the order of that table.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
@@ -45,36 +48,51 @@ const listed: Field<
 const LISTED = { file: text, bytes: number, writtenAtMs: number }
 
 const MESSAGES = {
-  /** Of a replica: packs of its copy from a hashed key on, and the blocks between which they were read. */
+  /**
+   * Served by a replica: packs of its synced state from a hashed key on, and the range of blocks during which
+   * they were read.
+   */
   range: { request: { from: bytes }, response: { since: block, readAt: block, packs: bytes, to: bytes } },
   /**
-   * Of a replica: the keys that changed after its block `first`, from a tagged plain key on, with their values at
-   * `readAt`. `next` is empty at the end.
+   * Served by a replica: the keys that changed after its block `first`, from a tagged plain key on, with
+   * their values at `readAt`. `next` is empty on the last page.
    */
   rows: { request: { from: bytes }, response: { first: number, readAt: block, rows, next: bytes } },
-  /** Of a replica: those of the codes that it has. */
+  /** Served by a replica: the requested contract codes that it has. */
   codes: { request: { hashes: list }, response: { codes: list } },
-  /** Of a replica: about how many slots the contract with this hash has. */
+  /** Served by a replica: the approximate number of storage slots of the contract with this address hash. */
   slotCount: { request: { account: bytes }, response: { slots: number } },
-  /** Of a replica: a block with its receipts, as in their roots. `rlp` is empty where it does not have the block. */
+  /**
+   * Served by a replica: a block and its receipts in consensus encoding. `rlp` is empty if the replica lacks
+   * the block.
+   */
   older: { request: { hash: bytes }, response: { rlp: bytes, receipts: list, isComing: flag } },
-  /** Of a replica: see store/base-state/join-point.ts. */
+  /** Served by a replica: see store/base-state/join-point.ts. */
   joinPoint: { request: {}, response: { point: bytes } },
-  /** Of a replica: what a block reads (evm/stateless/prestate.ts). No rows where it cannot help with a gap. */
+  /**
+   * Served by a replica: the state that a block reads (evm/stateless/prestate.ts). `rows` is empty if the
+   * replica cannot help to cross the gap.
+   */
   prestate: {
     request: { rlp: bytes, senders: list, chainConfig: text, revision: number },
     response: { rows },
   },
   /** Of a replica: see io/storage/objects.ts. An absent object is empty. */
   listObjects: { request: { folder: text }, response: { listed } },
-  /** A caller that names itself as a `taker` needs a slot for a long chunk. Without one it gets only `isBusy`. */
+  /**
+   * A caller that sets `callerName` needs a slot to download a long chunk. If none is free, it receives only
+   * `isBusy`.
+   */
   getObject: {
     request: { name: text, offset: number, taker: text },
     response: { piece: bytes, isLast: flag, isBusy: flag },
   },
-  /** Of a master: the peer port of its client. */
+  /** Served by a master: the enode of its execution client. */
   enode: { request: {}, response: { enode: text } },
-  /** Of a master: its client shall take the peer with this public key, although it has enough peers. */
+  /**
+   * Served by a master: makes its execution client accept the peer with this public key even at its peer
+   * limit.
+   */
   admit: { request: { id: bytes }, response: {} },
 } as const
 
@@ -86,13 +104,21 @@ type Response<N extends Name> = Values<(typeof MESSAGES)[N]['response']>
 export type OlderBlock = Response<'older'>
 type Exchange = (request: Uint8Array) => Promise<Uint8Array>
 
-/** @throws Fault chain/rlp, chain/malformed, and those of the exchange */
+/**
+ * Sends one request to the `state` service and resolves with its response.
+ *
+ * @throws Fault chain/rlp, chain/malformed, and the faults of the exchange
+ */
 export type AskState = <N extends Name>(name: N, request: Request<N>) => Promise<Response<N>>
-/** A response that is no promise is copied at once, so its handler may reuse the arrays. */
+/**
+ * Handlers by request name. A synchronous response is copied immediately, so its handler may reuse the
+ * arrays.
+ */
 export type StateHandlers = {
   readonly [N in Name]?: (request: Request<N>) => Response<N> | Promise<Response<N>>
 }
 
+/** Wraps a byte-level exchange in a typed function that encodes requests and decodes responses. */
 export function askingState(exchange: Exchange): AskState {
   return async (name, values) => {
     const { request, response } = MESSAGES[name]
@@ -101,6 +127,10 @@ export function askingState(exchange: Exchange): AskState {
   }
 }
 
+/**
+ * Creates a byte-level exchange that decodes each request, calls its handler and encodes the response. A
+ * request without a handler fails with Fault door/protocol.
+ */
 export function answeringState(handlers: StateHandlers): Exchange {
   return async (message) => {
     const [first, values] = rlpList(decodeRlp(message), 'a request')
@@ -109,7 +139,7 @@ export function answeringState(handlers: StateHandlers): Exchange {
     if (handler === undefined)
       throw new Fault(
         'door/protocol',
-        `this member answers only ${Object.keys(handlers).join(', ')}: check its address`,
+        `unsupported state request: this member serves only ${Object.keys(handlers).join(', ')}; check its address`,
       )
     const { request, response } = MESSAGES[name]
     const answer: Values<Fields> | Promise<Values<Fields>> = handler(read(request, values) as never)

@@ -1,7 +1,9 @@
 /**
- * A long answer that arrives over a link at its reader's pace. The bytes are held in pooled chunks. Consumed
- * bytes are acknowledged, and the sender is at most one window ahead. An answer that gets no reader is cancelled,
- * or it would keep its place in the sender's outbox until the link ends.
+ * Receives one streamed response over a link, with backpressure.
+ *
+ * The bytes are held in pooled chunks and acknowledged once consumed, and the sender stays at most one window
+ * ahead. A response that is never read is cancelled, because it would otherwise stay in the sender's outbox
+ * until the link closes.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { Parts } from '#lib/bytes.ts'
@@ -16,7 +18,7 @@ export const STALL_TIMEOUT_MS = 30_000
 export interface IncomingStream extends ByteStream {
   /** Copies the bytes of one piece. */
   push(bytes: Uint8Array, last: boolean): void
-  /** Nothing more will come. */
+  /** Fails the stream. The reader first receives the bytes that have already arrived. */
   breakOff(why: string): void
 }
 
@@ -33,8 +35,8 @@ export function createIncomingStream(
     events.cancelled()
     breakOff(cause)
   }
-  /** Runs until the first read, and then while a reader waits. */
-  let pause = clock.after(STALL_TIMEOUT_MS, giveUp('the answer was not read in time'))
+  /** Idle timeout. It runs until the first read, and afterwards while a reader is waiting. */
+  let pause = clock.after(STALL_TIMEOUT_MS, giveUp('streamed response was not read in time'))
 
   const take = (): Parts => {
     inHand = came
@@ -88,7 +90,10 @@ export function createIncomingStream(
       if (state === 'whole') return undefined
       if (state === 'broken') throw new Fault('net/lost', why)
       reader = Promise.withResolvers()
-      pause = clock.after(STALL_TIMEOUT_MS, giveUp('the replica does not go on with an answer'))
+      pause = clock.after(
+        STALL_TIMEOUT_MS,
+        giveUp('timed out waiting for the replica to continue a streamed response'),
+      )
       return reader.promise
     },
     cancel() {

@@ -1,4 +1,7 @@
-/** Long answers that come over one link: each piece goes to the reader of its answer. */
+/**
+ * Demultiplexes the streamed responses of one link connection: routes each piece to the reader of its
+ * response.
+ */
 import type { Chunks } from '#lib/chunks.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Connection } from '#io/net/transport.ts'
@@ -10,12 +13,12 @@ import { createIncomingStream, type IncomingStream } from './incoming-stream.ts'
 type OfRequest = Extract<ToCaller, { readonly id: number }>
 
 export interface IncomingStreams {
-  /** An answer whose first piece this is, where it is too long to be collected. */
+  /** Opens a stream if `piece` starts a response that is too long to buffer. Otherwise returns undefined. */
   begin(piece: Piece): LinkAnswer | undefined
-  /** True where the message belongs to a long answer that has begun. */
+  /** Delivers a message to its stream. Returns false if it belongs to no open stream. */
   take(message: OfRequest): boolean
   breakAll(why: string): void
-  /** Answers that have begun and not ended. */
+  /** Returns the number of open streams. */
   count(): number
 }
 
@@ -46,7 +49,7 @@ export function createIncomingStreams(
       const goesOn = message.kind === 'piece' && !message.last
       if (!goesOn) open.delete(message.id)
       if (message.kind === 'piece') stream.push(message.bytes, message.last)
-      else stream.breakOff('a member could not finish its answer')
+      else stream.breakOff('member failed to complete a streamed response')
       return true
     },
     breakAll(why) {

@@ -21,7 +21,10 @@ const PART = 100_000
 const block = { number: 5, hash: `0x${'0'.repeat(64)}` as BlockHash }
 const head = { position: 1, head: block, safe: block, finalized: block }
 
-/** A link over memory whose port answers each request with this one item, as a replica and as a master. */
+/**
+ * Sets up an in-memory link whose server responds to every request with this item, both as a replica and as a
+ * master.
+ */
 async function rig(answer: () => AnswerItem) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
@@ -54,7 +57,7 @@ async function rig(answer: () => AnswerItem) {
   return { clock, port, connection, link: await opening }
 }
 
-/** Counts what it has made; each part holds its own number. */
+/** Creates a stream that counts the parts it has produced. Each part is filled with its index. */
 function counting(parts: number, breaksAt = Number.POSITIVE_INFINITY) {
   const made = { parts: 0, cancelled: false }
   const stream: ByteStream = {
@@ -81,7 +84,7 @@ async function readAll(stream: ByteStream, advance: () => Promise<void>): Promis
   const all: Uint8Array[] = []
   for (;;) {
     const reading = Promise.resolve(stream.next())
-    reading.catch(() => {}) // looked at below
+    reading.catch(() => {}) // awaited below
     await advance()
     const parts: Parts | undefined = await reading
     if (parts === undefined) return concatBytes(...all)
@@ -89,7 +92,7 @@ async function readAll(stream: ByteStream, advance: () => Promise<void>): Promis
   }
 }
 
-test('a long answer is made no faster than it is read', async () => {
+test('a streamed response is produced no faster than it is read', async () => {
   const { made, item } = counting(50)
   const { clock, link } = await rig(item)
   const advance = () => clock.advance(20)
@@ -104,14 +107,14 @@ test('a long answer is made no faster than it is read', async () => {
   assert.equal(made.cancelled, false)
 })
 
-test('a long answer that breaks off is never ended as if it were whole', async () => {
+test('a streamed response that fails never looks complete to its reader', async () => {
   const { clock, link } = await rig(counting(50, 20).item)
   const advance = () => clock.advance(20)
   const stream = await ask(link, advance)
-  await assert.rejects(readAll(stream, advance), /could not finish/)
+  await assert.rejects(readAll(stream, advance), /failed to complete/)
 })
 
-test('a reader that leaves ends the making of its answer, and of no other', async () => {
+test('cancelling a streamed response stops its producer and no other', async () => {
   const { made, item } = counting(50)
   const { clock, link } = await rig(item)
   const stream = await ask(link, () => clock.advance(20))
@@ -121,17 +124,17 @@ test('a reader that leaves ends the making of its answer, and of no other', asyn
   assert.equal(link.inFlight(), 0)
 })
 
-test('a long answer ends with its link', async () => {
+test('a streamed response fails when its link is lost', async () => {
   const { clock, link, connection } = await rig(counting(50).item)
   const stream = await ask(link, () => clock.advance(20))
   connection.close()
   await assert.rejects(
     readAll(stream, () => clock.advance(20)),
-    /the link was lost/,
+    /link lost/,
   )
 })
 
-test('an encoded answer above a megabyte passes in the same way, and a shorter one whole', async () => {
+test('an encoded response is streamed above 1 MiB and buffered below', async () => {
   for (const [length, kind] of [
     [3 * WINDOW_BYTES, 'streamed'],
     [WINDOW_BYTES / 2, 'encoded'],
@@ -153,7 +156,7 @@ test('an encoded answer above a megabyte passes in the same way, and a shorter o
   }
 })
 
-test('a long answer of a master comes whole, because the gateway reads it', async () => {
+test("a master's long response is buffered, because the gateway reads it", async () => {
   const bytes = new Uint8Array(3 * WINDOW_BYTES).map((_, i) => i % 251)
   const { clock, link } = await rig(() => ({ kind: 'encoded', parts: [bytes] }))
   const signal = new AbortController().signal
@@ -165,7 +168,7 @@ test('a long answer of a master comes whole, because the gateway reads it', asyn
   assert.deepEqual(concatBytes(...(item.parts as Uint8Array[])), bytes)
 })
 
-test('a replica that does not go on with an answer ends it', async () => {
+test('a streamed response times out if the replica stalls', async () => {
   const parts = [new Uint8Array(PART * 2)]
   const stuck: ByteStream = {
     next: () => (parts.length > 0 ? [parts.pop()!] : new Promise(() => {})),
@@ -175,11 +178,11 @@ test('a replica that does not go on with an answer ends it', async () => {
   const stream = await ask(link, () => clock.advance(20))
   await assert.rejects(
     readAll(stream, () => clock.advance(STALL_TIMEOUT_MS + 1)),
-    /does not go on/,
+    /timed out waiting for the replica/,
   )
 })
 
-test('short answers pass while an answer that fills the outbox is not read', async () => {
+test('short responses are still sent while an unread response fills the outbox', async () => {
   const items: AnswerItem[] = [
     { kind: 'encoded', parts: [new Uint8Array(OUTBOX_BYTES_MAX)] },
     { kind: 'answered', json: '1' },
@@ -191,7 +194,7 @@ test('short answers pass while an answer that fills the outbox is not read', asy
   assert.equal((await short).kind, 'answer')
 })
 
-test('a long answer is refused while an answer that fills the outbox is not read', async () => {
+test('a long response is rejected while an unread response fills the outbox', async () => {
   const items: AnswerItem[] = [
     { kind: 'encoded', parts: [new Uint8Array(OUTBOX_BYTES_MAX)] },
     { kind: 'encoded', parts: [new Uint8Array(3 * WINDOW_BYTES)] },
@@ -203,7 +206,7 @@ test('a long answer is refused while an answer that fills the outbox is not read
   assert.deepEqual(await long, { kind: 'refused', why: 'overloaded' })
 })
 
-test('a long answer that gets no reader is cancelled', async () => {
+test('a streamed response that is never read is cancelled', async () => {
   const { made, item } = counting(50)
   const { clock, link } = await rig(item)
   await ask(link, () => clock.advance(20))

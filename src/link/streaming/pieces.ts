@@ -1,9 +1,12 @@
-/** Cuts answers into the pieces of a link. */
+/** Splits buffered and streamed responses into the pieces that a link sends. */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { type Parts, utf8 } from '#lib/bytes.ts'
 import { type PieceParts, piecesOf } from '#link/codec/response.ts'
 
-/** The pieces of one answer in order; undefined while the next one is being made. */
+/**
+ * Yields the pieces of one response in order. `next` returns undefined while the next piece is being
+ * produced.
+ */
 export interface Pieces {
   next(): PieceParts | undefined
   /** Drops the remaining pieces. */
@@ -16,10 +19,12 @@ export function wholePieces(parts: readonly Uint8Array[]): Pieces {
 }
 
 /**
- * The stream is read again only after all its earlier bytes are sent, because it may then reuse its buffers.
- * @param head bytes that go before those of the stream
- * @param events `left` resolves when all pieces so far are sent; `ready` is called when an awaited piece is
- * available
+ * Splits a streamed response into pieces. The stream is read again only after all its earlier bytes are sent,
+ * because it may then reuse its buffers.
+ *
+ * @param head bytes that precede those of the stream
+ * @param events `drained` resolves when all pieces so far are sent; `onReady` is called when an awaited piece
+ *   is available
  */
 export function streamedPieces(
   head: readonly Uint8Array[],
@@ -30,7 +35,7 @@ export function streamedPieces(
     readonly broke: (thrown: unknown) => void
   },
 ): Pieces {
-  /** Undefined while more are being made. */
+  /** Undefined while the stream is being read. */
   let pieces: Iterator<PieceParts, void> | undefined = piecesOf(head)
   let isOver = false
 

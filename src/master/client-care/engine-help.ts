@@ -1,9 +1,14 @@
 /**
- * Brings a client that lags to the feed's head through the Engine API, if its operator allows it (`--engine`). The master gives the client
- * proven blocks of the feed (`engine_newPayload`), and the client executes them. After some blocks the master moves the client's head
- * (`engine_forkchoiceUpdated`) and reads it back, because the client's answer alone is not enough. All blocks are on top of the client's own
- * head. If a consensus client moves the head meanwhile, the help stops and starts again later. The Engine API has no conditional move, so a
- * move between the master's check and its own move is undone until the next one. After each attempt without progress the master waits longer.
+ * Engine API catch-up: brings a lagging execution client to the feed's head, if the operator allows it
+ * (`--engine`).
+ *
+ * The master sends verified blocks from the feed with `engine_newPayload`, always on top of the client's own
+ * head. After each batch it calls `engine_forkchoiceUpdated` and reads the head back, because the response
+ * alone does not show that it moved. Each attempt without progress doubles the retry delay.
+ *
+ * If a consensus client moves the head meanwhile, the catch-up stops and retries later. The Engine API has no
+ * compare-and-swap, so an update that lands between the master's check and its own update is overwritten
+ * until the consensus client's next one.
  */
 import { type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
@@ -24,9 +29,9 @@ const PARENT_TIMEOUT_MS = 30_000
 /** Cap of the backoff between attempts to send the client its missing blocks. */
 const BACKOFF_MAX_MS = 30_000
 const BEHIND_MS_MIN = masterLimits.clientLagTimeoutMs.value
-/** The client's head is moved after this many blocks, and after the last. */
+/** The client's head is updated after this many blocks, and after the last one. */
 const MOVED_EVERY_BLOCKS = 64
-/** Pause between two checks whether the master's store has reached a block. */
+/** Interval at which to check whether the master's store has reached a block. */
 const OWN_LOOK_MS = 50
 
 export interface EngineHelpParts {
@@ -35,7 +40,10 @@ export interface EngineHelpParts {
   readonly blockTime: BlockTime
 }
 
-/** Runs until the signal is aborted. Returns at once without an engine. */
+/**
+ * Catches the client up whenever it lags, until the signal is aborted. Returns immediately without an Engine
+ * API client.
+ */
 export async function helpClient(
   session: Session,
   feed: EngineHelpParts,
@@ -59,23 +67,25 @@ export async function helpClient(
     } catch (thrown) {
       const isPassing = isClientTrouble(thrown) || isTransient(thrown) || faultCode(thrown) === 'feed/too-old'
       if (signal.aborted || !isPassing) throw thrown
-      log.debug('the client could not be helped', { reason: messageOf(thrown) })
+      log.debug('cannot catch up execution client through the Engine API; retrying', {
+        reason: messageOf(thrown),
+      })
     }
     await clock.sleep(pauseMs, signal)
   }
 }
 
-/** The client's head if it lags; undefined if it does not. */
+/** Returns the client's head if it lags behind the feed, or undefined otherwise. */
 async function lagOf({ parts, aids }: Session, feed: EngineHelpParts): Promise<BlockRef | undefined> {
   const start = await fetchRef(parts.client, 'latest')
   const head = feed.readBack.heads()?.head
   if (start === undefined || head === undefined) return undefined
   if (head.number - start.number > BEHIND_BLOCKS_MAX) return start
-  aids.tell(WHAT, 'on: the client is at the head', 'info')
+  aids.tell(WHAT, 'on: client is at the head', 'info')
   return undefined
 }
 
-/** True if the client has made progress. */
+/** Makes one catch-up attempt and returns whether the client's head advanced. */
 async function helpOnce(
   session: Session,
   engine: EngineClient,
@@ -88,7 +98,7 @@ async function helpOnce(
   const given = await giveAll(session, engine, feed, start, signal)
   if (given.blocks === 0) return false
   metrics.engineBlocks.add(given.blocks)
-  log.info('the client was given blocks of the feed', {
+  log.info('sent blocks from the feed to execution client', {
     ...{ from: describeBlock(start), to: describeBlock(given.to), blocks: given.blocks },
     ms: Math.round(clock.nowMs() - startedMs),
   })
@@ -117,7 +127,11 @@ async function giveAll(
     signal.throwIfAborted()
     const positions = feed.readBack.index.above(at, MOVED_EVERY_BLOCKS)
     if (positions.length === 0 && sameBlock(at, start))
-      aids.tell(WHAT, 'waits: the client is on a branch that is not on the feed, or older than it', 'warn')
+      aids.tell(
+        WHAT,
+        'waiting: client is on a branch that is not on the feed, or is behind the start of the feed',
+        'warn',
+      )
     for (const position of positions) {
       signal.throwIfAborted()
       const frame = await feed.frames.at(position)
@@ -129,8 +143,7 @@ async function giveAll(
       }
       const why = refusalOf(await engine.ask(call.method, call.params), (result) => result)
       if (why !== undefined) {
-        if (await move())
-          aids.tell(WHAT, `the client does not take block ${frame.block.number}: ${why}`, 'warn')
+        if (await move()) aids.tell(WHAT, `client rejected block ${frame.block.number}: ${why}`, 'warn')
         return done()
       }
       at = frame.block
@@ -141,7 +154,10 @@ async function giveAll(
   }
 }
 
-/** The call, or the reason why there is none. Some fields need an execution, so they wait until the master's store has the parent. */
+/**
+ * Builds the `engine_newPayload` call for a frame, or returns why it cannot. Some fields require executing
+ * the block, so this waits until the master's store has the parent.
+ */
 async function payloadOf(
   session: Session,
   frame: FeedFrame,
@@ -154,7 +170,7 @@ async function payloadOf(
     const answer = await executor.ask('payload', frame)
     if (answer.kind === 'payload') return answer
     if (answer.kind === 'never' || clock.nowMs() > endMs) return { why: answer.why }
-    if (!isMoved && !(await move())) return { why: 'another program moves its head' }
+    if (!isMoved && !(await move())) return { why: "another program is moving the client's head" }
     isMoved = true
     await clock.sleep(OWN_LOOK_MS, signal)
   }

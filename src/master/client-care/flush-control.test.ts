@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { goDurationMs } from './flush-control.ts'
 
-test('durations of Go are read as geth writes them', () => {
+test('goDurationMs parses durations as geth formats them', () => {
   const cases = {
     '0s': 0,
     '1h0m0s': 3_600_000,
@@ -16,6 +16,6 @@ test('durations of Go are read as geth writes them', () => {
   assert.ok(Math.abs(goDurationMs('250µs') - 0.25) < 1e-9)
 })
 
-test('what is no duration is no number', () => {
+test('goDurationMs returns NaN for text that is not a duration', () => {
   for (const text of ['', '12', 'null', '1h and more', 'h']) assert.ok(Number.isNaN(goDurationMs(text)), text)
 })

@@ -1,8 +1,12 @@
 /**
- * Makes geth's hash scheme flush its trie at a good time (`--trie-flush-interval`). geth keeps the tries of new blocks in memory. After an interval
- * of work on blocks it writes a whole trie to the disk, and takes no block meanwhile. So the master sets a very long interval. From time to
- * time it asks for a maintenance lease, sets the interval to zero, waits for the flush, and sets the long interval again. If no lease is
- * granted for very long, geth flushes by itself. geth keeps the interval in memory, so the master corrects it after a restart of either.
+ * Flush control: schedules the trie flushes of a hash-scheme geth under a maintenance lease
+ * (`--trie-flush-interval`).
+ *
+ * geth keeps the tries of recent blocks in memory. After a set amount of block processing time it writes a
+ * full trie to disk, and imports no blocks meanwhile. The master therefore sets a very long flush interval.
+ * Periodically it acquires a lease, sets the interval to zero, waits for the flush and restores the long
+ * interval. If no lease is granted for that long, geth flushes on its own. geth does not persist the
+ * interval, so the master sets it again after either process restarts.
  */
 import { messageOf } from '#lib/fault.ts'
 import type { RpcError } from '#master/client/calls.ts'
@@ -10,11 +14,14 @@ import { fetchRef } from '#master/client/fetch.ts'
 import type { Maintenance } from '#master/maintenance/maintenance.ts'
 import { isClientTrouble, type Session } from '#master/session/session.ts'
 
-/** The reason in the lease. After a restart it identifies a flush of this master. */
+/** The reason recorded in the lease. After a restart it identifies a flush that this master started. */
 const REASON = 'a flush of the trie'
-/** The long interval, as a multiple of the option's. */
+/** The long interval, as a multiple of `--trie-flush-interval`. */
 const LONG_TIMES = 2
-/** geth flushes at the first block that it takes after the interval is set; the first new head may be one that it had taken before. */
+/**
+ * Heads to wait for. geth flushes at the first block that it imports after the interval is set, and the first
+ * new head may have been imported earlier.
+ */
 const HEADS_AFTER = 2
 /** How often the client's flush interval is checked, because a restart resets it. */
 const CHECK_INTERVAL_MS = 10_000
@@ -26,7 +33,7 @@ const NOW = '0s'
 
 type Offer = { readonly kind: 'kept' } | { readonly kind: 'refused'; readonly why: string }
 
-/** Runs until the signal is aborted. Returns at once without the option. */
+/** Schedules flushes until the signal is aborted. Returns immediately without `--trie-flush-interval`. */
 export async function controlFlushes(
   session: Session,
   maintenance: Maintenance,
@@ -38,7 +45,11 @@ export async function controlFlushes(
   const { aids } = session
   const long = `${LONG_TIMES * everyMs}ms`
 
-  /** Sets the long interval if the client has another one. @throws those of ExecutionClient.ask */
+  /**
+   * Sets the long interval unless the client already has it.
+   *
+   * @throws the errors of ExecutionClient.request
+   */
   const keepLong = async (): Promise<Offer> => {
     const found = await client.ask('debug_getTrieFlushInterval', [])
     if ('error' in found) return { kind: 'refused', why: whyNot(found.error) }
@@ -47,26 +58,26 @@ export async function controlFlushes(
     return 'error' in set ? { kind: 'refused', why: whyNot(set.error) } : { kind: 'kept' }
   }
 
-  /** The work under the lease. True if the flush has happened. */
+  /** Triggers a flush while the lease is held, and returns whether it completed. */
   const flush = async (lease: bigint): Promise<boolean> => {
     const from = await fetchRef(client, 'latest')
     await client.call('debug_setTrieFlushInterval', [NOW])
     if (from === undefined) return false
     for (;;) {
       await clock.sleep(heartbeatMs, signal)
-      // Each status call tells the master that the work is still running.
+      // Each status call confirms the lease, which keeps it open.
       if (!maintenance.status(lease).open.some((one) => BigInt(`0x${one.lease}`) === lease)) return false
       const head = await fetchRef(client, 'latest').catch(unlessTrouble)
       if (head !== undefined && head.number >= from.number + HEADS_AFTER) return true
     }
   }
 
-  /** True if the flush has happened. */
+  /** Acquires a lease, flushes and ends the lease. Returns whether the flush completed. */
   const flushUnderLease = async (): Promise<boolean> => {
     const wish = { reason: REASON, alarmAfterMs: ALARM_AFTER_MS, override: false }
     const answer = await maintenance.begin(wish, signal)
     if (answer.kind === 'refused') {
-      aids.tell('flush control', `waits: ${answer.why}`, 'info')
+      aids.tell('flush control', `waiting: ${answer.why}`, 'info')
       return false
     }
     try {
@@ -77,13 +88,13 @@ export async function controlFlushes(
     }
   }
 
-  // Masters that were started together do not all ask together.
+  // Jitter, so that masters that started together do not request their leases together.
   let dueMs = clock.nowMs() + everyMs * (0.5 + random.unit() / 2)
   for (let isFirst = true; ; ) {
     try {
       const offer = await keepLong()
       if (offer.kind === 'refused') {
-        aids.tell('flush control', `not offered by the client: ${offer.why}`, 'warn')
+        aids.tell('flush control', `not supported by the client: ${offer.why}`, 'warn')
         await clock.sleep(CHECK_INTERVAL_MS, signal)
         continue
       }
@@ -95,20 +106,23 @@ export async function controlFlushes(
         dueMs = clock.nowMs() + everyMs
         aids.tell('flush control', 'on', 'info', { every: long })
         metrics.trieFlushes.add(1)
-        log.info('the client has flushed its trie')
+        log.info('execution client flushed its trie')
       } else {
         await clock.sleep(RETRY_MS, signal)
         continue
       }
     } catch (thrown) {
       if (signal.aborted || !isClientTrouble(thrown)) throw thrown
-      log.debug('the flush interval could not be looked at', { reason: messageOf(thrown) })
+      log.debug('cannot check trie flush interval of execution client', { reason: messageOf(thrown) })
     }
     await clock.sleep(Math.min(CHECK_INTERVAL_MS, Math.max(dueMs - clock.nowMs(), RETRY_MS)), signal)
   }
 }
 
-/** Ends a flush that this master began before its restart. The interval is correct again, so the client does not stall any more. */
+/**
+ * Ends a flush lease that this master held before it restarted. The long interval is restored by now, so the
+ * client no longer stalls.
+ */
 function endOfEarlierLife(session: Session, maintenance: Maintenance): void {
   const isOurs = maintenance
     .status()
@@ -122,14 +136,12 @@ function unlessTrouble(thrown: unknown): undefined {
 }
 
 function whyNot({ code, message }: RpcError): string {
-  return code === -32601
-    ? `${message} (geth has it in the namespace \`debug\`, which must be open at --client)`
-    : message
+  return code === -32601 ? `${message} (enable geth's \`debug\` namespace on the --client endpoint)` : message
 }
 
 const UNITS_MS = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1, us: 1e-3, µs: 1e-3, μs: 1e-3, ns: 1e-6 } as const
 
-/** A duration as Go writes it (`1h30m0s`, `1.5s`, `0s`), in milliseconds; NaN for other text. */
+/** Parses a Go duration (`1h30m0s`, `1.5s`, `0s`) into milliseconds. Returns NaN for any other text. */
 export function goDurationMs(text: string): number {
   const parts = [...text.matchAll(/(\d+(?:\.\d+)?)(h|ms|us|µs|μs|ns|m|s)/g)]
   if (parts.length === 0 || parts.map(([part]) => part).join('') !== text.replace(/^-/, '')) return Number.NaN

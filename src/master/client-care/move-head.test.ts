@@ -10,12 +10,12 @@ import { moveHead } from './move-head.ts'
 const refAt = (number: number): BlockRef =>
   ({ number, hash: `0x${String(number).padStart(64, '0')}` }) as BlockRef
 
-/** A client that says VALID to everything and stays at block 96. */
+/** Creates a client that responds VALID to everything but stays at block 96. */
 function deaf(debug: 'open' | 'closed') {
   const asked: string[] = []
   const told: string[] = []
   const client = {
-    ask: async (method: string, params: readonly unknown[]) => {
+    request: async (method: string, params: readonly unknown[]) => {
       asked.push(`${method} ${params.join(' ')}`)
       if (method !== 'debug_setHead') return { result: { ...refAt(96), number: '0x60' } }
       return debug === 'open'
@@ -28,22 +28,22 @@ function deaf(debug: 'open' | 'closed') {
     info: () => {},
     warn: (_: string, facts?: object) => told.push(JSON.stringify(facts)),
   }
-  const session = { parts: { client }, aids: createAids(log) } as unknown as Session
-  const engine = { ask: async () => ({ result: { payloadStatus: { status: 'VALID' } } }) }
+  const session = { parts: { client }, clientCare: createAids(log) } as unknown as Session
+  const engine = { request: async () => ({ result: { payloadStatus: { status: 'VALID' } } }) }
   const readBack = { heads: () => undefined } as unknown as ReadBack
   return { asked, told, move: () => moveHead(session, engine, readBack, refAt(96), refAt(105)) }
 }
 
-test('a client that says VALID and stays where it is has not moved, and is set to its own head', async () => {
+test('moveHead calls debug_setHead if the client responds VALID without moving its head', async () => {
   const { asked, told, move } = deaf('open')
   assert.equal(await move(), false)
   assert.equal(asked.at(-1), 'debug_setHead 0x60')
   assert.deepEqual(told, [])
 })
 
-test('where the client does not allow that, the log says once what an operator can do', async () => {
+test('moveHead logs the remedy once if the client does not allow debug_setHead', async () => {
   const { told, move } = deaf('closed')
   for (let i = 0; i < 3; i++) assert.equal(await move(), false)
   assert.equal(told.length, 1)
-  assert.match(told[0] as string, /stuck: .*namespace debug.*debug\.setHead\(\\"0x60\\"\)/)
+  assert.match(told[0] as string, /stuck: .*debug namespace.*debug\.setHead\(\\"0x60\\"\)/)
 })

@@ -1,7 +1,9 @@
 /**
- * Moves a client's head through the Engine API, and sees whether it moved. A client that was killed may keep blocks above its head without
- * their state (geth with the path scheme). It answers VALID to them and to a move of its head there, and stays where it is. Setting its head
- * to the block where it stands makes it forget them: then they can be given to it.
+ * Sets an execution client's head through the Engine API and verifies that it moved.
+ *
+ * After a crash, a path-scheme geth may keep blocks above its head without their state. It responds VALID to
+ * those blocks and to a fork choice update that names them, but its head does not move. `debug_setHead` to
+ * its current head deletes them, so that they can be sent again.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
@@ -12,10 +14,14 @@ import type { ReadBack } from '#master/feed/read-back.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 
 const NO_BLOCK = `0x${'00'.repeat(32)}`
-/** The name of this aid in the log and in `drover maintain --status`. */
+/** The name of this client care task in the log and in `drover maintain --status`. */
 export const WHAT = 'engine help'
 
-/** False if a consensus client has moved the client's head meanwhile, or if the head does not move. */
+/**
+ * Moves the client's head from `from` to `to` with `engine_forkchoiceUpdatedV3`.
+ *
+ * @returns false if a consensus client moved the head in the meantime, or if the head did not move.
+ */
 export async function moveHead(
   { parts: { client }, aids }: Session,
   engine: EngineClient,
@@ -27,11 +33,12 @@ export async function moveHead(
     ['latest', 'safe', 'finalized'].map((tag) => fetchRef(client, tag)),
   )
   if (latest === undefined || !sameBlock(latest, from)) {
-    aids.tell(WHAT, 'waits: another program moves the client’s head', 'info')
+    aids.tell(WHAT, "waiting: another program is moving the client's head", 'info')
     return false
   }
   const heads = readBack.heads()
-  // Marks only move up, and never past this head. With NO_BLOCK the client keeps its own mark.
+  // Safe and finalized only advance, and never past the new head. NO_BLOCK leaves the client's value
+  // unchanged.
   const up = (ours: BlockRef | undefined, theirs: BlockRef | undefined): string =>
     ours !== undefined && ours.number <= to.number && ours.number > (theirs?.number ?? 0)
       ? ours.hash
@@ -44,22 +51,25 @@ export async function moveHead(
   const outcome = await engine.ask('engine_forkchoiceUpdatedV3', [state, null])
   const why = refusalOf(outcome, (result) => (result as { payloadStatus?: unknown } | null)?.payloadStatus)
   if (why !== undefined) {
-    aids.tell(WHAT, `the client does not take block ${to.number} as its head: ${why}`, 'warn')
+    aids.tell(WHAT, `client rejected block ${to.number} as its head: ${why}`, 'warn')
     return false
   }
   const now = await fetchRef(client, 'latest')
   if (now === undefined || sameBlock(now, from)) {
     const whyNot = await forgetKnownBlocks(client, from)
-    const state = `the client has blocks above its head, ${from.number}, without their state`
-    if (whyNot === undefined) aids.tell(WHAT, `${state}: it forgets them and is given them again`, 'info')
+    const state = `client has blocks without state above its head ${from.number}`
+    if (whyNot === undefined) aids.tell(WHAT, `${state}: deleted them and will send them again`, 'info')
     else aids.tell(WHAT, `stuck: ${state}; ${whyNot}`, 'warn')
     return false
   }
-  aids.tell(WHAT, 'on: the client is behind, and is given blocks', 'info')
+  aids.tell(WHAT, 'on: client is behind, sending blocks', 'info')
   return true
 }
 
-/** Undefined for VALID. SYNCING and ACCEPTED mean that the client lacks the parents or their state. */
+/**
+ * Returns why an Engine API call failed, or undefined if its status is VALID. SYNCING and ACCEPTED mean that
+ * the client lacks the ancestors or their state.
+ */
 export function refusalOf(outcome: RpcOutcome, statusIn: (result: unknown) => unknown): string | undefined {
   if ('error' in outcome) return outcome.error.message
   const { status, validationError } = (statusIn(outcome.result) ?? {}) as {
@@ -71,7 +81,10 @@ export function refusalOf(outcome: RpcOutcome, statusIn: (result: unknown) => un
     : `${status ?? 'no status'}${validationError ? ` (${validationError})` : ''}`
 }
 
-/** Undefined on success. Otherwise the reason, and what an operator can do. */
+/**
+ * Deletes the client's blocks above `head` with `debug_setHead`. Returns undefined on success, or else the
+ * reason and the remedy.
+ */
 export async function forgetKnownBlocks(
   client: ExecutionClient,
   head: BlockRef,
@@ -81,6 +94,6 @@ export async function forgetKnownBlocks(
   if (now === undefined || !sameBlock(now, head)) return 'its head has just moved'
   const outcome = await client.ask('debug_setHead', [number])
   return 'error' in outcome
-    ? `it refuses debug_setHead (${outcome.error.message}): open its namespace debug at --client, or run debug.setHead("${number}") in its console`
+    ? `debug_setHead failed (${outcome.error.message}): enable the debug namespace on the --client endpoint, or run debug.setHead("${number}") in the client's console`
     : undefined
 }

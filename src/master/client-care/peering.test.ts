@@ -10,7 +10,7 @@ import { PEER_CHECK_INTERVAL_MS, peerClients, reachedAt } from './peering.ts'
 const KEY = 'ab'.repeat(64)
 const options = { host: undefined, clientHost: '10.0.0.7' }
 
-test('a client that only knows its loopback address is reached where its master reaches it', () => {
+test('advertisedEnode replaces a loopback address with the host at which the master reaches the client', () => {
   for (const nowhere of ['127.0.0.1', '0.0.0.0', '[::]', '[::1]', 'localhost'])
     assert.equal(reachedAt(`enode://${KEY}@${nowhere}:30303`, options), `enode://${KEY}@10.0.0.7:30303`)
   assert.equal(
@@ -19,13 +19,13 @@ test('a client that only knows its loopback address is reached where its master 
   )
 })
 
-test('one that knows better is believed, unless its operator does', () => {
+test('advertisedEnode keeps a routable address unless the operator overrides it', () => {
   const enode = `enode://${KEY}@192.0.2.1:30303`
   assert.equal(reachedAt(enode, options), enode)
   assert.equal(reachedAt(enode, { ...options, host: 'geth.example' }), `enode://${KEY}@geth.example:30303`)
 })
 
-/** A master whose client has been given the peer `enodeAt(1)`. */
+/** Starts a master whose client already has the peer `enodeAt(1)`. */
 async function peered(scope: Scope) {
   const clock = createVirtualClock()
   const other = { enode: enodeAt(1), isConnected: false }
@@ -38,14 +38,14 @@ async function peered(scope: Scope) {
   }
   const session = {
     options: { clientId: 'own', peering: options },
-    parts: { clock, log: silent, client: { ask } },
-    ...{ aids: { tell() {} }, beatNow() {} },
+    parts: { clock, log: silent, client: { request: ask } },
+    ...{ clientCare: { report() {} }, beatNow() {} },
   } as unknown as Session
   const clients = () => new Map([['other', { id: 'other', enode: other.enode } as Beat['client']]])
   scope.spawn('peer the clients', (signal) => peerClients(session, clients, signal))
   await clock.advance(0)
   assert.deepEqual(orders.splice(0), [`admin_addPeer ${enodeAt(1)}`])
-  /** Returns the orders that the client gets at the next check. */
+  /** Returns the admin calls that the client receives at the next check. */
   return async (now: typeof other): Promise<string[]> => {
     Object.assign(other, now)
     await clock.advance(PEER_CHECK_INTERVAL_MS)
@@ -57,7 +57,7 @@ function enodeAt(host: number, key = 'cd'): string {
   return `enode://${key.repeat(64)}@192.0.2.${host}:30303`
 }
 
-test('a peer that has reconnected from a new address is replaced only when that connection ends', async () => {
+test('peerClients replaces a peer that reconnected from a new address only after that connection ends', async () => {
   await using scope = openScope('test')
   const ordersAfter = await peered(scope)
   assert.deepEqual(await ordersAfter({ enode: enodeAt(2), isConnected: true }), [])
@@ -67,7 +67,7 @@ test('a peer that has reconnected from a new address is replaced only when that 
   ])
 })
 
-test('the old key of a peer is removed at once', async () => {
+test('peerClients immediately removes the old enode of a peer whose key changed', async () => {
   await using scope = openScope('test')
   const ordersAfter = await peered(scope)
   assert.deepEqual(await ordersAfter({ enode: enodeAt(1, 'ef'), isConnected: true }), [

@@ -1,8 +1,11 @@
 /**
- * Connects the masters' clients as peers (`--peer-clients`), with geth's `admin_nodeInfo` and `admin_addPeer`. Each master puts its client's
- * address in its beats, and adds the addresses of the others to its own client. So a client that lost its peers or its newest blocks has a
- * peer at the head. A client keeps added peers only in memory, so the master checks them again and again. It removes the old address of a
- * client that moved.
+ * Peers the execution clients of all masters with each other (`--peer-clients`), using geth's
+ * `admin_nodeInfo` and `admin_addPeer`. A client that has lost its peers or its newest blocks then still has
+ * a peer at the head.
+ *
+ * Each master advertises its client's enode in its heartbeats and adds the other masters' enodes to its own
+ * client. Clients keep added peers only in memory, so the master checks them periodically. When a client
+ * moves, its old enode is removed.
  */
 import { messageOf } from '#lib/fault.ts'
 import type { Beat } from '#feed/records/records.ts'
@@ -10,24 +13,30 @@ import { isClientTrouble, type PeeringOptions, type Session } from '#master/sess
 
 /** How often the client's peers are checked, because a restart drops them. */
 export const PEER_CHECK_INTERVAL_MS = 2_000
-/** Public key, host, the rest. A client gets only addresses of this form from the feed. */
+/**
+ * Captures the public key, the host and the ports. Only enodes of this form are passed from the feed to the
+ * client.
+ */
 const ENODE =
   /^enode:\/\/([0-9a-f]{128})@(\[[0-9a-f:.]{2,60}\]|[a-z0-9._-]{1,253})(:[0-9]{1,5}(?:\?discport=[0-9]{1,5})?)$/i
 
 interface Given {
   readonly enode: string
-  /** Number of checks in a row that did not find this peer. */
+  /** Number of consecutive checks in which this peer was not connected. */
   readonly missed: number
 }
 
 /**
- * Two clients that dial each other at once refuse each other, and geth dials again only after half a minute. So one dials first, and the
- * other only after this number of checks.
+ * Two clients that dial each other simultaneously reject each other, and geth redials only after 30 s. So one
+ * side dials first, and the other only after this many checks.
  */
 const MISSED_BEFORE_BOTH_DIAL = 5
 
-/** Runs until the signal is aborted. Returns at once without the option.
- *  @param clients of each master, as its beats say */
+/**
+ * Keeps the client peered until the signal is aborted. Returns immediately without `--peer-clients`.
+ *
+ * @param clients each master's client, as reported in its heartbeats
+ */
 export async function peerClients(
   session: Session,
   clients: () => ReadonlyMap<string, Beat['client']>,
@@ -42,13 +51,17 @@ export async function peerClients(
       await look(session, peering, clients(), given)
     } catch (thrown) {
       if (signal.aborted || !isClientTrouble(thrown)) throw thrown
-      log.debug("the client's peers could not be looked at", { reason: messageOf(thrown) })
+      log.debug('cannot check peers of execution client', { reason: messageOf(thrown) })
     }
     await clock.sleep(PEER_CHECK_INTERVAL_MS, signal)
   }
 }
 
-/** @param given what our client was given, by master */
+/**
+ * Checks the client's peers once and adds the missing ones.
+ *
+ * @param addedPeers the enodes added so far, by master
+ */
 async function look(
   session: Session,
   peering: PeeringOptions,
@@ -60,7 +73,11 @@ async function look(
   const own = 'result' in info ? (info.result as { enode?: unknown } | null)?.enode : undefined
   if (typeof own !== 'string' || keyOf(own) === undefined) {
     const why = 'error' in info ? info.error.message : `its enode is ${JSON.stringify(own)}`
-    session.aids.tell('peering', `not offered by the client: ${why} (geth: namespace \`admin\`)`, 'warn')
+    session.aids.tell(
+      'peering',
+      `not supported by the client: ${why} (enable geth's \`admin\` namespace)`,
+      'warn',
+    )
     return
   }
   const reached = reachedAt(own, peering)
@@ -74,17 +91,17 @@ async function look(
     const before = given.get(master)
     const isThere = peers.has(keyOf(enode) as string)
     if (before !== undefined && before.enode !== enode) {
-      // geth removes a peer by its key, so it would also end a connection that the moved client has made.
+      // geth removes peers by key, so this would also close the connection that the moved client has opened.
       if (isThere && keyOf(before.enode) === keyOf(enode)) continue
       await client.ask('admin_removePeer', [before.enode])
     }
-    if (before?.enode !== enode) log.info('the client shall have a peer', { master, enode })
+    if (before?.enode !== enode) log.info('adding peer to execution client', { master, enode })
     const missed = isThere ? 0 : before?.enode === enode ? before.missed + 1 : 1
     given.set(master, { enode, missed })
     if (missed >= (dials(own, enode) ? 1 : MISSED_BEFORE_BOTH_DIAL)) {
       const added = await client.ask('admin_addPeer', [enode])
       if ('error' in added) {
-        session.aids.tell('peering', `refused by the client: ${added.error.message}`, 'warn')
+        session.aids.tell('peering', `rejected by the client: ${added.error.message}`, 'warn')
         return
       }
     }
@@ -100,7 +117,7 @@ async function peerKeys({ parts: { client } }: Session): Promise<ReadonlySet<str
   return new Set(peers.flatMap(({ enode }) => keyOf(String(enode)) ?? []))
 }
 
-/** The clients of other masters, from their beats. */
+/** Returns the enodes of the other masters' clients, by master. */
 function othersIn(
   clients: ReadonlyMap<string, Beat['client']>,
   ownId: string,
@@ -113,17 +130,17 @@ function othersIn(
   return others
 }
 
-/** Decides which of two clients dials first. */
+/** Returns whether `own` dials first: the client with the lower key does. */
 function dials(own: string, other: string): boolean {
   return (keyOf(own) as string) < (keyOf(other) as string)
 }
 
-/** The public key of an enode, lower case; undefined if the text is not an enode. */
+/** Returns the public key of an enode in lower case, or undefined if the text is not an enode. */
 function keyOf(enode: string): string | undefined {
   return ENODE.exec(enode)?.[1]?.toLowerCase()
 }
 
-/** The client's own record, with an address that other clients can reach. */
+/** Rewrites the client's enode with a host that other clients can reach. */
 export function reachedAt(enode: string, { host, clientHost }: PeeringOptions): string {
   const [, key, said = '', ports] = ENODE.exec(enode) ?? []
   const isNowhere = said === 'localhost' || /^(127\.|0\.0\.0\.0|\[::1?\])/.test(said)

@@ -7,7 +7,10 @@ import type { ExecutionClient } from './client.ts'
 
 const TIME_MAX_MS = 1_000
 
-/** Answers `fast` at once, refuses `wrong`, loses `lost`, and never answers `slow`. */
+/**
+ * Creates a client that responds to `fast` immediately, rejects `wrong`, fails `lost` and never responds to
+ * `slow`.
+ */
 function client(onEnd: () => void): ExecutionClient {
   return {
     ask: async (_, [how]) => {
@@ -25,7 +28,7 @@ function client(onEnd: () => void): ExecutionClient {
   }
 }
 
-test('calls that are not answered in time end with their connection, and the others keep their answers', async () => {
+test('BestEffortCalls closes the connection at the timeout and keeps the results that arrived', async () => {
   for (const isDialled of [true, false]) {
     const clock = createVirtualClock()
     let ended = 0

@@ -1,6 +1,7 @@
 /**
- * Calls that are given up after a moment, on a connection of their own. Closing it tells the client to stop
- * working on them. On the common connection an abandoned call would keep a core of the client busy.
+ * Cancellable calls to the execution client. They use a dedicated connection, because closing it makes the
+ * client stop working on them. On the shared connection an abandoned call would keep one of the client's CPU
+ * cores busy.
  */
 import { faultCode } from '#lib/fault.ts'
 import { aborted, firstOf } from '#lib/abort.ts'
@@ -9,13 +10,19 @@ import type { RpcOutcome } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 
 export interface BriefCalls {
-  /** A result for each call; undefined if the client refused it or did not answer in time. */
+  /**
+   * Calls `method` once per parameter list. A result is undefined if the client rejected that call or did not
+   * respond in time.
+   */
   ask(method: string, calls: readonly (readonly unknown[])[], timeMaxMs: number): Promise<readonly unknown[]>
 }
 
 /**
- * @param connect a client whose calls have the short time limit
- * @param isDialled false over HTTP, where each call has a connection
+ * Creates a sender of best-effort batches. Each batch runs on its own connection, which closes when all calls
+ * have completed or the timeout expires.
+ *
+ * @param connect creates a client with the short call timeout
+ * @param isPersistent false over HTTP, where each call has its own connection
  */
 export function createBriefCalls(
   connect: () => ExecutionClient,
@@ -46,14 +53,20 @@ export function createBriefCalls(
   }
 }
 
-/** As `ExecutionClient.ask`, but the client stops working when the signal is aborted or the time is over. */
+/**
+ * Like `ExecutionClient.request`, but the client stops working on the call when the signal is aborted or the
+ * timeout expires.
+ */
 export type AskApart = (
   method: string,
   params: readonly unknown[],
   signal: AbortSignal,
 ) => Promise<RpcOutcome>
 
-/** For IPC and WebSockets. Over HTTP, geth ends a call by itself. */
+/**
+ * Creates a request function that opens a connection per call, and closes it on abort or after `timeMaxMs`.
+ * Only IPC and WebSocket need this: over HTTP, geth ends a call by itself.
+ */
 export function createAskApart(connect: () => ExecutionClient, timeMaxMs: number, clock: Clock): AskApart {
   return async (method, params, signal) => {
     const stop = new AbortController()
@@ -63,7 +76,7 @@ export function createAskApart(connect: () => ExecutionClient, timeMaxMs: number
     const running = dialled(client, until)
     try {
       await Promise.race([running.connected, aborted(until)])
-      return await client.ask(method, params) // it fails without the connection
+      return await client.ask(method, params) // fails if the connection never opened
     } finally {
       timer.cancel()
       stop.abort()

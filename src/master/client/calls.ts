@@ -1,6 +1,6 @@
 /**
- * JSON-RPC calls in flight to one execution client. They are numbered and limited, and each has a deadline. Answers may come in any order. An
- * answer after the deadline is ignored.
+ * Tracks the JSON-RPC calls in flight to one execution client: assigns ids, limits concurrency and enforces a
+ * timeout per call. Responses may arrive in any order, and one that arrives after its timeout is ignored.
  */
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -15,9 +15,13 @@ export interface RpcError {
 export type RpcOutcome = { readonly result: unknown } | { readonly error: RpcError }
 
 export interface Calls {
-  /** @throws Fault master/client-timeout, master/client-busy, or what `send` or `loseAll` gave */
+  /**
+   * Sends a call and resolves with its result or JSON-RPC error.
+   *
+   * @throws Fault master/client-timeout, master/client-busy, or the error from `send` or `failAll`
+   */
   ask(method: string, params: readonly unknown[]): Promise<RpcOutcome>
-  /** One response as it came; `id` if the transport knows which call it answers. */
+  /** Handles one raw response. Pass `id` if the transport knows which call it belongs to. */
   receive(text: string, id?: number): void
   /** Fails every call in flight. */
   loseAll(fault: Fault): void
@@ -42,7 +46,7 @@ export function createCalls(
       if (places.waiting >= CALLS_WAITING_MAX)
         throw new Fault(
           'master/client-busy',
-          `${CALLS_WAITING_MAX} calls already wait for the execution client`,
+          `${CALLS_WAITING_MAX} calls are already queued for the execution client`,
         )
       await places.enter()
       const id = ++lastId
@@ -52,7 +56,7 @@ export function createCalls(
         reject(
           new Fault(
             'master/client-timeout',
-            `the execution client did not answer ${method} within ${timeoutMs} ms`,
+            `the execution client did not respond to ${method} within ${timeoutMs} ms`,
             {
               method,
             },
@@ -74,9 +78,12 @@ export function createCalls(
       if (asked === undefined) return
       if (response === undefined)
         asked.fail(
-          new Fault('master/client-garbled', `the execution client sent no JSON-RPC: ${text.slice(0, 200)}`),
+          new Fault(
+            'master/client-garbled',
+            `invalid JSON-RPC response from execution client: ${text.slice(0, 200)}`,
+          ),
         )
-      // Some proxies send `"error":null` beside a result.
+      // Some proxies send `"error":null` alongside a result.
       else asked.settle(response.error ? { error: response.error } : { result: response.result })
     },
     loseAll(fault) {
@@ -98,14 +105,17 @@ export function isResponseTooLarge(thrown: unknown): boolean {
   return faultCode(cause) === 'net/response-too-large'
 }
 
-/** Undefined for the answer to a call. Such an answer may quote any text of a user, so a search does not decide. */
+/**
+ * Parses an `eth_subscription` notification, or returns undefined for any other message. A substring search
+ * is not enough, because a response may quote arbitrary text from a caller.
+ */
 export function notificationIn(text: string): { readonly result: unknown } | undefined {
   if (text.length > NOTIFICATION_CHARACTERS_MAX || !text.includes('"eth_subscription"')) return undefined
   const { method, params } = parse(text) ?? {}
   return method === 'eth_subscription' ? { result: params?.result } : undefined
 }
 
-/** Of a header or a hash. */
+/** Enough for a notification that carries a header or a hash. */
 const NOTIFICATION_CHARACTERS_MAX = 16_384
 
 interface Message {

@@ -9,14 +9,17 @@ import { createExecutionClient } from './client.ts'
 
 const BLOCK_MS = 2_000
 
-/** An execution client at http:// that makes a block every two seconds of virtual time, and may have a WebSocket. */
+/**
+ * A fake HTTP execution client that produces a block every 2 s of virtual time and optionally offers a
+ * WebSocket.
+ */
 class HttpOnly implements AsyncDisposable {
   readonly clock = createVirtualClock()
   readonly stop = new AbortController()
   isUp = true
   proxyPage: string | undefined
   socket: 'none' | 'heads' | 'no subscriptions'
-  /** Virtual times. */
+  /** Virtual times of the head notifications. */
   readonly newsMs: number[] = []
   readonly pollsMs: number[] = []
   dials = 0
@@ -76,7 +79,7 @@ class HttpOnly implements AsyncDisposable {
   }
 }
 
-test('without a WebSocket each new block is news within a tenth of the block time', async () => {
+test('ExecutionClient polls without a WebSocket and reports each block within a tenth of the block time', async () => {
   await using life = new HttpOnly('none')
   await life.clock.advance(20 * BLOCK_MS)
   assert.ok(life.client.connected())
@@ -86,12 +89,13 @@ test('without a WebSocket each new block is news within a tenth of the block tim
     seen.map((_, number) => number),
   )
   assert.ok(seen.length >= 20)
-  for (const atMs of life.newsMs.slice(5)) assert.ok(atMs % BLOCK_MS <= BLOCK_MS / 8, `news at ${atMs}`)
+  for (const atMs of life.newsMs.slice(5))
+    assert.ok(atMs % BLOCK_MS <= BLOCK_MS / 8, `head reported at ${atMs}`)
   const settled = life.pollsMs.filter((atMs) => atMs >= 10 * BLOCK_MS)
   assert.ok(settled.length >= 90 && settled.length <= 110, `${settled.length} polls in ten blocks`)
 })
 
-test('a client that is away is not connected, and news again when it is back', async () => {
+test('ExecutionClient is disconnected while the node is down, and reports a head when it is back', async () => {
   await using life = new HttpOnly('none')
   await life.clock.advance(3 * BLOCK_MS)
   life.isUp = false
@@ -104,14 +108,14 @@ test('a client that is away is not connected, and news again when it is back', a
   assert.ok(life.newsMs.length > before)
 })
 
-test('a WebSocket without subscriptions is none', async () => {
+test('ExecutionClient falls back to polling if the WebSocket has no subscriptions', async () => {
   await using life = new HttpOnly('no subscriptions')
   await life.clock.advance(5 * BLOCK_MS)
   assert.ok(life.client.connected())
   assert.ok(life.newsMs.length >= 4)
 })
 
-test('where the client has a WebSocket nothing is polled, and one that comes later is found', async () => {
+test('ExecutionClient does not poll while it has a WebSocket, and finds one that appears later', async () => {
   await using life = new HttpOnly('none')
   await life.clock.advance(BLOCK_MS)
   assert.equal(life.dials, 1)
@@ -126,7 +130,7 @@ test('where the client has a WebSocket nothing is polled, and one that comes lat
   assert.equal(life.newsMs.length, before + 1)
 })
 
-test('a WebSocket that gave heads and is lost is dialled again, not given up', async () => {
+test('ExecutionClient redials a lost WebSocket that had delivered heads', async () => {
   await using life = new HttpOnly('heads')
   await life.clock.advance(5_000)
   const [dials, polls] = [life.dials, life.pollsMs.length]
@@ -138,7 +142,7 @@ test('a WebSocket that gave heads and is lost is dialled again, not given up', a
   assert.equal(life.pollsMs.length, polls)
 })
 
-test('a connection that is made after the end is closed', async () => {
+test('ExecutionClient closes a connection that opens after shutdown', async () => {
   const life = new HttpOnly('heads')
   life.stop.abort()
   await life[Symbol.asyncDispose]()
@@ -146,7 +150,7 @@ test('a connection that is made after the end is closed', async () => {
   assert.ok(!life.client.connected())
 })
 
-test("a proxy's error page counts as a lost connection, and is not quoted", async () => {
+test("ExecutionClient treats a proxy's error page as a lost connection and does not quote it", async () => {
   await using rig = new HttpOnly('heads')
   for (const page of ['<h1>/v1/KEY is down</h1>', '{"message":"KEY is over its quota"}']) {
     rig.proxyPage = page

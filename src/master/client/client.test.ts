@@ -15,7 +15,10 @@ import { fetchWitness } from './fetch-witness.ts'
 
 type Request = { id: number; method: string; params: unknown[] }
 
-/** An execution client that answers what `answer` says, or nothing if that is undefined. */
+/**
+ * Creates a fake execution client that responds with the callback's result, or not at all if that is
+ * undefined.
+ */
 function simulatedClient(answer: (request: Request) => unknown) {
   const sockets: { say(text: string): void; lose(cause?: Error): void }[] = []
   const seen: Request[] = []
@@ -83,25 +86,25 @@ function running(answer: (request: Request) => unknown, timeoutMs = 2_000) {
   }
 }
 
-test('a call gets its own answer, a refusal names the method', async () => {
+test('ExecutionClient matches responses to calls and names the method in an error', async () => {
   await using life = running(({ method }) =>
     method === 'good' ? { result: 7 } : { error: { code: -32000, message: 'no' } },
   )
   const { client, newsReached } = life
   await newsReached(1)
   assert.deepEqual(await Promise.all([client.call('good', []), client.call('good', [])]), [7, 7])
-  await assert.rejects(client.call('bad', []), { code: 'master/client-error', message: /refused bad: no/ })
+  await assert.rejects(client.call('bad', []), { code: 'master/client-error', message: /rejected bad: no/ })
   assert.deepEqual(await client.ask('bad', []), { error: { code: -32000, message: 'no' } })
 })
 
-test('an answer is no new head, whatever it quotes, and an error of null is no error', async () => {
+test('ExecutionClient does not mistake a response for a notification, or a null error for an error', async () => {
   const error = { code: 3, message: 'execution reverted', data: 'eth_subscription' }
   await using life = running(({ method }) => (method === 'good' ? { result: 7, error: null } : { error }))
   await life.newsReached(1)
   assert.deepEqual([await life.client.ask('bad', []), await life.client.call('good', [])], [{ error }, 7])
 })
 
-test('a call without an answer ends at its deadline, and its place is free again', async () => {
+test('ExecutionClient times out a call without a response and releases its permit', async () => {
   await using life = running(({ method }) => (method === 'good' ? { result: 1 } : undefined), 20)
   const { client, newsReached } = life
   await newsReached(1)
@@ -112,7 +115,7 @@ test('a call without an answer ends at its deadline, and its place is free again
   assert.equal(await queued, 1)
 })
 
-test('no more than the limit is in flight', async () => {
+test('ExecutionClient limits the number of calls in flight', async () => {
   await using life = running(({ method }) => (method === 'good' ? undefined : { result: 1 }), 50)
   const { client, newsReached, seen } = life
   await newsReached(1)
@@ -122,7 +125,7 @@ test('no more than the limit is in flight', async () => {
   await Promise.all(calls)
 })
 
-test('each new head is news, and so is each new connection', async () => {
+test('ExecutionClient calls onHead for each new head and each new connection', async () => {
   await using life = running(() => undefined)
   const { newsReached, sockets } = life
   await newsReached(1)
@@ -133,7 +136,7 @@ test('each new head is news, and so is each new connection', async () => {
   assert.equal(sockets.length, 2)
 })
 
-test('calls in flight fail when the connection is lost, later ones work on the next', async () => {
+test('ExecutionClient fails calls in flight when the connection is lost, and sends later ones on the next', async () => {
   let quiet = true
   await using life = running(() => (quiet ? undefined : { result: 2 }))
   const { client, newsReached, sockets } = life
@@ -169,7 +172,7 @@ test('after an oversized response, witnesses count as too large until the client
   await interrupted
 })
 
-test('an address that is neither ws nor http is refused by name', () => {
+test('createExecutionClient rejects an unsupported URL scheme', () => {
   assert.throws(
     () =>
       createExecutionClient(
@@ -186,7 +189,7 @@ test('an address that is neither ws nor http is refused by name', () => {
   )
 })
 
-test('neither a log nor a fault shows the password or the key in the address of a client', async () => {
+test('ExecutionClient keeps passwords and API keys in its URL out of logs and errors', async () => {
   for (const scheme of ['http', 'ws']) {
     const said: unknown[] = []
     const tell: Logger['info'] = (...words) => said.push(words)
@@ -211,7 +214,7 @@ test('neither a log nor a fault shows the password or the key in the address of 
   }
 })
 
-test("only listed methods go over a client's own socket", async () => {
+test('ExecutionClient sends only allowlisted methods over IPC', async () => {
   const { webSocket, seen } = simulatedClient(() => ({ result: 1 }))
   const client = createExecutionClient(
     { url: 'ipc:/data/geth.ipc', timeoutMs: 2_000 },
@@ -223,7 +226,7 @@ test("only listed methods go over a client's own socket", async () => {
   await connected
   assert.equal(await client.call('eth_getBalance', []), 1)
   for (const method of ['miner_stop', 'debug_chaindbCompact', 'engine_forkchoiceUpdatedV3'])
-    await assert.rejects(client.ask(method, []), /only listed methods/)
+    await assert.rejects(client.ask(method, []), /only allowlisted methods/)
   assert.deepEqual(
     seen.map(({ method }) => method),
     ['eth_subscribe', 'eth_getBalance'],

@@ -1,7 +1,10 @@
 /**
- * The connection to an unmodified execution client (geth, reth, anvil …): calls, and a notice each time its head may have moved. Everything goes
- * over one WebSocket, or over the client's Unix socket (`ipc:PATH`). With an http:// address calls go over HTTP, and heads come by WebSocket if the client has one, or by polling. A lost
- * connection fails the calls in flight with `master/client-lost`, and is opened again with backoff and jitter. Each new connection counts as a
+ * JSON-RPC connection to an unmodified execution client (geth, reth, anvil …): sends calls and reports
+ * whenever the head may have changed.
+ *
+ * With `ws://` or `ipc:PATH`, one connection carries everything. With `http://`, calls use HTTP, and heads
+ * arrive over WebSocket if the client offers it, or else by polling. A lost connection fails the calls in
+ * flight with `master/client-lost` and is reopened with backoff and jitter. Each new connection counts as a
  * new head, because heads may have been missed.
  */
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -17,26 +20,33 @@ import { type Calls, createCalls, isResponseTooLarge, type RpcOutcome, notificat
 import { pollHeads } from './poll-heads.ts'
 import { checkSocketMethod } from './socket-methods.ts'
 
-/** @param announced the hash of the new head, if the client has named it */
+/** Called when the head may have changed. `announced` is the new head's hash, if the client sent it. */
 type OnNews = (announced?: string) => void
 
 export interface ExecutionClient {
-  /** The result of a call.
-   *  @throws Fault master/client-lost, master/client-timeout, master/client-busy, master/client-error (the client's own refusal) */
+  /**
+   * Calls a method and returns its result.
+   *
+   * @throws Fault master/client-lost, master/client-timeout, master/client-busy, or master/client-error if
+   *   the client responds with a JSON-RPC error
+   */
   call(method: string, params: readonly unknown[]): Promise<unknown>
-  /** As `call`, but a refusal by the client is an outcome: for calls of gateways. */
+  /** Like `call`, but returns a JSON-RPC error instead of throwing it, as forwarded calls require. */
   ask(method: string, params: readonly unknown[]): Promise<RpcOutcome>
   connected(): boolean
-  /** What ended the last connection; undefined while there is one. */
+  /** Returns why the last connection ended, or undefined while connected. */
   whyLost?(): string | undefined
-  /** Connects and stays connected until the signal is aborted. `onNews` runs at each new head and each new connection. */
+  /**
+   * Connects and stays connected until the signal is aborted. Calls `onHead` for each new head and each new
+   * connection.
+   */
   run(onNews: OnNews, signal: AbortSignal): Promise<void>
 }
 
 export interface ClientOptions {
   /** ws(s)://, http(s):// or ipc:PATH. */
   readonly url: string
-  /** ws(s):// or ipc:PATH, if `url` is http(s):// and heads come from another address. */
+  /** ws(s):// or ipc:PATH, if `url` is http(s):// and heads come from a different endpoint. */
   readonly headsUrl?: string | undefined
   readonly timeoutMs: number
 }
@@ -45,7 +55,7 @@ export interface ClientCollaborators {
   readonly clock: Clock
   readonly random: Random
   readonly http: HttpClient
-  /** For `ipc:PATH` too. */
+  /** Also used for `ipc:PATH`. */
   readonly webSocket: WebSocketClient
   readonly log: Logger
 }
@@ -53,7 +63,11 @@ export interface ClientCollaborators {
 const ADDRESS = /^((http|ws)s?:\/\/|ipc:.)/
 const HEADS_ADDRESS = /^(wss?:\/\/|ipc:.)/
 
-/** @throws Fault master/client-url */
+/**
+ * Creates the connection to an execution client. Nothing is dialled until `run` is called.
+ *
+ * @throws Fault master/client-url if a URL has an unsupported scheme
+ */
 export function createExecutionClient(options: ClientOptions, parts: ClientCollaborators): ExecutionClient {
   const overHttp = /^https?:/.test(options.url)
   const headsUrl = options.headsUrl ?? options.url.replace(/^http/, 'ws')
@@ -61,13 +75,13 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
   if (!ADDRESS.test(options.url) || !HEADS_ADDRESS.test(headsUrl))
     throw new Fault(
       'master/client-url',
-      `an execution client is reached at ipc:PATH, ws://… or http://…, and its heads at ipc:PATH or ws://…; not at ${shown}`,
+      `invalid execution client URL ${shown}: use ipc:PATH, ws://… or http://… for calls, and ipc:PATH or ws://… for heads`,
       { client: shown, heads: shownHeads },
     )
   let socket: WebSocketConnection | undefined
   /** Set from the moment an oversized response closes the connection until the next attempt to connect ends. */
   let oversized: unknown
-  /** Heads are being polled, and the last poll was answered. */
+  /** True while heads are polled and the last poll succeeded. */
   let polled = false
   const calls = createCalls(options.timeoutMs, parts.clock, async (text, id) => {
     if (overHttp) calls.receive(await post(parts.http, options, text), id)
@@ -83,12 +97,12 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
     const outcome = await ask(method, params)
     if ('result' in outcome) return outcome.result
     const { code, message } = outcome.error
-    throw new Fault('master/client-error', `the execution client refused ${method}: ${message}`, {
+    throw new Fault('master/client-error', `the execution client rejected ${method}: ${message}`, {
       method,
       code,
     })
   }
-  /** Lasts as long as the connection. */
+  /** Subscribes to heads over WebSocket or IPC. Runs until the connection ends. */
   const bySocket = async (onNews: OnNews, signal: AbortSignal): Promise<void> => {
     const connection = await parts.webSocket
       .connect(headsUrl, {
@@ -120,7 +134,7 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
     }
   }
   let dialAgainMs = Number.NEGATIVE_INFINITY
-  /** A client that gives no heads by WebSocket is polled, and dialled again now and then. */
+  /** Subscribes to heads if possible. Otherwise polls, and retries the WebSocket periodically. */
   const bySocketOrPoll = async (onNews: OnNews, signal: AbortSignal): Promise<void> => {
     const refusal =
       parts.clock.nowMs() < dialAgainMs
@@ -131,7 +145,10 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
       if (refusal !== undefined && !answered) {
         dialAgainMs = parts.clock.nowMs() + limits.DIAL_AGAIN_MS
         if (!polled)
-          parts.log.info('no WebSocket there: heads are polled', { client: shown, reason: refusal })
+          parts.log.info('execution client has no WebSocket subscription; polling for heads', {
+            client: shown,
+            reason: refusal,
+          })
       }
       answered = true
       polled = true
@@ -162,7 +179,11 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
   }
 }
 
-/** Hears new heads until the signal is aborted. @throws Fault master/client-lost, master/no-heads */
+/**
+ * Subscribes to `newHeads` and reports them until the signal is aborted.
+ *
+ * @throws Fault master/client-lost, master/no-heads
+ */
 async function listen(
   connection: WebSocketConnection,
   calls: Calls,
@@ -178,14 +199,20 @@ async function listen(
   })
   const subscribed = await orAborted(Promise.race([ended, calls.ask('eth_subscribe', ['newHeads'])]), signal)
   if (subscribed !== undefined && 'error' in subscribed)
-    throw new Fault('master/no-heads', `${url} gives no new heads: ${subscribed.error.message}`, {})
+    throw new Fault(
+      'master/no-heads',
+      `cannot subscribe to newHeads at ${url}: ${subscribed.error.message}`,
+      {},
+    )
   onNews()
   await orAborted(ended, signal)
 }
 
 /**
- * The reason why the client sends no heads; undefined if it did until the signal was aborted.
- * @throws the end of a connection that sent heads
+ * Runs `connect` and returns why the subscription could not be set up, or undefined if it ran until the
+ * signal was aborted.
+ *
+ * @throws the error that ended a connection which had delivered heads
  */
 async function refusalOf(
   connect: (onNews: OnNews) => Promise<void>,
@@ -204,7 +231,10 @@ async function refusalOf(
   }
 }
 
-/** Repeats `connect`, which lasts as long as its connection. After a connection that held, the pauses are short again. */
+/**
+ * Calls `connect`, which runs as long as its connection, in a loop with exponential backoff and jitter. A
+ * long-lived connection resets the backoff.
+ */
 export async function keepConnected(
   connect: () => Promise<void>,
   onLost: (why: string) => void,
@@ -227,7 +257,7 @@ export async function keepConnected(
   }
 }
 
-/** The socket of an HTTP client carries one call only, the subscription. */
+/** Creates the call tracker for an HTTP client's WebSocket, which carries only the `eth_subscribe` call. */
 function headCalls(
   connection: WebSocketConnection,
   options: ClientOptions,
@@ -245,7 +275,7 @@ async function post(http: HttpClient, options: ClientOptions, text: string): Pro
     responseBytesMax: limits.RESPONSE_BYTES_MAX,
   })
   const body = new TextDecoder().decode(response.body)
-  // The page of a proxy says nothing about a block. It is not quoted, because it may repeat a key from the URL.
+  // A proxy's error page says nothing about a block. Do not quote it: it may echo an API key from the URL.
   if (response.status !== 200 && !body.includes('"jsonrpc"'))
     throw lost(withoutSecrets(options.url), `HTTP status ${response.status}`)
   return body

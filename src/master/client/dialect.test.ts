@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { toGethDialect } from './dialect.ts'
 
-/** What anvil 1.7.1 answered, and what geth 1.17 says to the same request. */
+/** Errors from anvil 1.7.1, each with geth 1.17's error for the same request. */
 const cases: readonly [number, string, number, string][] = [
   [-32003, 'transaction already imported', -32000, 'already known'],
   [-32003, 'replacement transaction underpriced', -32000, 'replacement transaction underpriced'],
@@ -29,11 +29,11 @@ const cases: readonly [number, string, number, string][] = [
   ],
 ]
 for (const [code, message, gethCode, gethMessage] of cases)
-  test(`"${message}" is said as geth says it`, () => {
+  test(`toGethError translates "${message}"`, () => {
     assert.deepEqual(toGethDialect('eth_test', { code, message }), { code: gethCode, message: gethMessage })
   })
 
-test('revert data and unknown errors pass as they came', () => {
+test('toGethError passes revert data and unknown errors through unchanged', () => {
   const reverted = { code: 3, message: 'execution reverted', data: '0x1234' }
   assert.deepEqual(toGethDialect('eth_call', reverted), reverted)
   const odd = { code: -39999, message: 'Something Else' }

@@ -1,6 +1,7 @@
 /**
- * Turns the errors of all clients into geth's. viem and ethers match on texts and codes, so a failover to another client must not change them.
- * Only known differences are translated. All other errors pass unchanged.
+ * Translates other execution clients' JSON-RPC errors into geth's. viem and ethers match on messages and
+ * codes, so a failover to a different client must not change them. Only known differences are translated; all
+ * other errors pass through unchanged.
  */
 import type { RpcError } from './calls.ts'
 
@@ -11,7 +12,10 @@ interface Rewrite {
   readonly message?: string
 }
 
-/** Seen on hardhat 3.18.0 (its block tags), anvil 1.7.1 (its -32003, upper case letters, -32602 for what geth calls -32000) and reth; the first that matches counts. */
+/**
+ * Differences observed in hardhat 3.18.0 (block tags), anvil 1.7.1 (-32003, capitalised messages, -32602
+ * where geth uses -32000) and reth. The first match wins.
+ */
 const REWRITES: readonly Rewrite[] = [
   { from: /^transaction already imported|^already known/i, code: -32000, message: 'already known' },
   { from: /^nonce too (low|high)/i, code: -32000 },
@@ -38,10 +42,13 @@ const REWRITES: readonly Rewrite[] = [
   },
 ]
 
-/** anvil 1.7.1's message for a method that it does not have. */
+/** anvil 1.7.1's message for an unknown method. */
 const UNKNOWN_TO_ANVIL = /did not match any variant of untagged enum EthRpcCall/
 
-/** The client's error as geth would have said it; `data` passes unchanged (revert data is the same everywhere). */
+/**
+ * Returns the error that geth would have sent. `data` is unchanged, because revert data is the same in all
+ * clients.
+ */
 export function toGethDialect(method: string, error: RpcError): RpcError {
   if (error.code === -32601 || UNKNOWN_TO_ANVIL.test(error.message)) return methodNotFound(method)
   const rewrite = REWRITES.find(({ from }) => from.test(error.message))

@@ -1,6 +1,6 @@
 /**
- * Calls to the authenticated port of an execution client: JSON-RPC over HTTP with a new token for each call
- * (execution-apis, engine/authentication: JWT, HS256, `iat`).
+ * Engine API client: JSON-RPC over HTTP to an execution client's authenticated port, with a fresh JWT for
+ * each call (execution-apis, engine/authentication: HS256, `iat`).
  */
 import { goText } from '#lib/go-text.ts'
 import { Fault } from '#lib/fault.ts'
@@ -10,11 +10,20 @@ import { RESPONSE_BYTES_MAX } from '#master/client-limits.ts'
 import type { RpcOutcome } from './calls.ts'
 
 export interface EngineClient {
-  /** @throws Fault net/unreachable, net/timeout, net/response-too-large, master/client-garbled */
+  /**
+   * Sends a call and resolves with its result or JSON-RPC error.
+   *
+   * @throws Fault net/unreachable, net/timeout, net/response-too-large, master/client-garbled
+   */
   ask(method: string, params: readonly unknown[]): Promise<RpcOutcome>
 }
 
-/** @param options.token signs a token with the given time of issue, in seconds since 1970 */
+/**
+ * Creates an Engine API client. An HTTP status other than 200 becomes a JSON-RPC error whose code is the
+ * negated status.
+ *
+ * @param options.token signs a JWT with the given issue time, in Unix seconds
+ */
 export function createEngineClient(
   options: {
     readonly url: string
@@ -52,7 +61,7 @@ function outcomeOf(text: string): RpcOutcome {
     }
     return error ? { error } : { result }
   } catch (cause) {
-    const message = `the authenticated port sent no JSON-RPC: ${text.slice(0, 200)}`
+    const message = `invalid JSON-RPC response from Engine API: ${text.slice(0, 200)}`
     throw new Fault('master/client-garbled', message, {}, { cause })
   }
 }

@@ -1,4 +1,7 @@
-/** Proofs of single keys from `eth_getProof`, and codes. They are only decoded here: nodes and codes prove themselves to the executor. */
+/**
+ * Fetches Merkle proofs (`eth_getProof`) and contract code from the execution client. They are only decoded
+ * here; the executor verifies trie nodes and code by their hashes.
+ */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { jsonBytes, jsonHash, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
 import type { StateKeys } from '#chain/proof/state-keys.ts'
@@ -18,7 +21,11 @@ export interface FetchedProofs {
   readonly codeHashes: ReadonlyMap<Hex, Hex>
 }
 
-/** @throws Fault master/client-garbled, and those of ExecutionClient.call */
+/**
+ * Fetches the trie nodes that prove `keys` at a block, without duplicates.
+ *
+ * @throws Fault master/client-garbled, and the errors of ExecutionClient.call
+ */
 export async function fetchProofs(
   client: ExecutionClient,
   keys: StateKeys,
@@ -27,7 +34,7 @@ export async function fetchProofs(
   const calls = [...keys].flatMap(([address, slots]) =>
     inPieces([...slots], SLOTS_MAX).map((piece) => [address, piece, { blockHash }] as const),
   )
-  // Proofs share the nodes near the root. As text they are quickly told apart.
+  // Proofs share the nodes near the root. Keeping them as hex makes deduplication cheap.
   const nodes = new Set<string>()
   const codeHashes = new Map<Hex, Hex>()
   await inTurns(calls, async (params) => {
@@ -46,7 +53,11 @@ export async function fetchProofs(
   return { nodes: decoded(blockHash, () => [...nodes].map((node) => jsonBytes(node, 'proof'))), codeHashes }
 }
 
-/** @throws Fault master/client-garbled, and those of ExecutionClient.call */
+/**
+ * Fetches the code of each address at a block.
+ *
+ * @throws Fault master/client-garbled, and the errors of ExecutionClient.call
+ */
 export async function fetchCodes(
   client: ExecutionClient,
   addresses: readonly Hex[],
@@ -58,14 +69,14 @@ export async function fetchCodes(
   })
 }
 
-/** Asks for a limited number at once. Answers are in the order of `asked`. */
+/** Maps `items` through `send` in batches of limited concurrency, preserving their order. */
 export async function inTurns<T, R>(asked: readonly T[], ask: (one: T) => Promise<R>): Promise<R[]> {
   const answers: R[] = []
   for (const piece of inPieces(asked, CALLS_MAX)) answers.push(...(await Promise.all(piece.map(ask))))
   return answers
 }
 
-/** At least one piece. */
+/** Splits a list into chunks of at most `max` items. An empty list yields one empty chunk. */
 function inPieces<T>(all: readonly T[], max: number): readonly (readonly T[])[] {
   const count = Math.max(1, Math.ceil(all.length / max))
   return Array.from({ length: count }, (_, i) => all.slice(i * max, (i + 1) * max))
@@ -76,7 +87,7 @@ export function decoded<T>(what: string, decode: () => T): T {
     return decode()
   } catch (cause) {
     if (!(cause instanceof Fault)) throw cause
-    const message = `the execution client's state of ${what} cannot be decoded: ${messageOf(cause)}`
+    const message = `cannot decode state of ${what} from execution client: ${messageOf(cause)}`
     throw new Fault('master/client-garbled', message, { what }, { cause })
   }
 }

@@ -1,4 +1,7 @@
-/** Witnesses of blocks from `debug_executionWitness`. They are only decoded here: a witness proves itself to the executor. */
+/**
+ * Fetches block witnesses with `debug_executionWitness`. They are only decoded here; the executor verifies
+ * them.
+ */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { type Witness, witnessFromJson } from '#chain/block/witness.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -8,7 +11,11 @@ import type { ExecutionClient } from './client.ts'
 
 export type WitnessOutcome = { readonly witness: Witness } | { readonly error: RpcError }
 
-/** @throws Fault master/client-garbled, and those of ExecutionClient.ask */
+/**
+ * Fetches the witness of a block, or the client's JSON-RPC error.
+ *
+ * @throws Fault master/client-garbled, and the errors of ExecutionClient.request
+ */
 export async function fetchWitness(client: ExecutionClient, hash: BlockHash): Promise<WitnessOutcome> {
   const outcome = await client.ask('debug_executionWitness', [hash]).catch((thrown) => {
     // This includes the other witnesses on a WebSocket that an oversized one has closed. Retrying them together
@@ -21,7 +28,7 @@ export async function fetchWitness(client: ExecutionClient, hash: BlockHash): Pr
     return { witness: witnessFromJson(outcome.result) }
   } catch (cause) {
     if (!(cause instanceof Fault)) throw cause
-    const message = `the execution client's witness of block ${hash} cannot be decoded: ${messageOf(cause)}`
+    const message = `cannot decode witness of block ${hash} from execution client: ${messageOf(cause)}`
     throw new Fault('master/client-garbled', message, { block: hash }, { cause })
   }
 }

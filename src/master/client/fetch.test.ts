@@ -7,12 +7,12 @@ import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import type { ExecutionClient } from './client.ts'
 import { fetchGenesisHeader } from './fetch.ts'
 
-test('a client that has dropped its old history is identified by the header of block 0', async () => {
+test('fetchGenesisHeader falls back to eth_getHeaderByNumber if the client has pruned its history', async () => {
   const { header } = createChainBuilder().genesis
   const pruned = (outcome: object) =>
     ({
       call: () => Promise.reject(new Fault('master/client-error', 'pruned history unavailable')),
-      ask: async (method: string) => (method === 'eth_getHeaderByNumber' ? outcome : assert.fail(method)),
+      request: async (method: string) => (method === 'eth_getHeaderByNumber' ? outcome : assert.fail(method)),
     }) as unknown as ExecutionClient
   assert.equal((await fetchGenesisHeader(pruned({ result: headerJson(header) }))).hash, header.hash)
   for (const outcome of [{ result: null }, { error: { code: -32601, message: 'no such method' } }])

@@ -1,7 +1,7 @@
 /**
- * Blocks from the execution client, by hash if it is known: two answers about one number may be of two
- * branches. What comes back is only decoded here; the executor proves all of it against the header, and the
- * header's hash is the hash that was asked for.
+ * Fetches blocks and headers from the execution client, by hash wherever it is known, because two responses
+ * for one number may come from different branches. Responses are only decoded here. The header must hash to
+ * the requested hash, and the executor verifies everything else against the header.
  */
 import { blockFromJson, headerOf, needsRawBlock } from '#chain/block/block-json.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
@@ -13,8 +13,9 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { ExecutionClient } from './client.ts'
 
 /**
- * The whole block, or undefined if the client does not have it (any more).
- * @throws Fault master/client-garbled, and those of ExecutionClient.call
+ * Fetches a full block, or returns undefined if the client does not have it.
+ *
+ * @throws Fault master/client-garbled, and the errors of ExecutionClient.call
  */
 export async function fetchBlock(client: ExecutionClient, hash: BlockHash): Promise<Block | undefined> {
   const json = await client.call('eth_getBlockByHash', [hash, true])
@@ -27,13 +28,16 @@ export async function fetchBlock(client: ExecutionClient, hash: BlockHash): Prom
   return ommers === 0 ? block : { ...block, ommers: await fetchOmmers(client, hash, ommers) }
 }
 
-/** Only the header, for walking parents. */
+/** Fetches only a block's header, for following parent hashes. */
 export async function fetchHeader(client: ExecutionClient, hash: BlockHash): Promise<Header | undefined> {
   const json = await client.call('eth_getBlockByHash', [hash, false])
   return json === null ? undefined : decode(hash, () => headerOf(json, hash))
 }
 
-/** The client's block for a tag or number; undefined if it has none (no finality yet, a dev chain). */
+/**
+ * Fetches the number and hash of the block at a tag or number. Returns undefined if there is none, such as
+ * `finalized` before the first finality or on a dev chain.
+ */
 export async function fetchRef(client: ExecutionClient, tag: string | number): Promise<BlockRef | undefined> {
   const place = typeof tag === 'number' ? `0x${tag.toString(16)}` : tag
   const outcome = await client.ask('eth_getBlockByNumber', [place, false])
@@ -45,7 +49,10 @@ function refIn(json: ReturnType<typeof jsonObject>): BlockRef {
   return { number: jsonNumber(json['number'], 'number'), hash: jsonHash(json['hash'], 'hash') as BlockHash }
 }
 
-/** The client's newest block or that at a number, with its timestamp in seconds; undefined if it has none. */
+/**
+ * Fetches the latest block, or the one at `number`, with its timestamp in seconds. Returns undefined if there
+ * is none.
+ */
 export async function fetchHead(
   client: ExecutionClient,
   number?: number,
@@ -59,15 +66,17 @@ export async function fetchHead(
   })
 }
 
-/** For blocks whose hash is not known yet. */
+/** Fetches a header by number, for a block whose hash is not known yet. */
 export async function fetchHeaderAt(client: ExecutionClient, number: number): Promise<Header | undefined> {
   const json = await client.call('eth_getBlockByNumber', [`0x${number.toString(16)}`, false])
   return json === null ? undefined : decode(String(number), () => headerFromJson(json))
 }
 
 /**
- * geth drops the body of block 0 with the rest of its old history (EIP-4444), and then gives only the header.
- * @throws Fault master/client-error, master/client-garbled, and those of ExecutionClient.call
+ * Fetches the header of block 0. geth prunes that block's body with the rest of its old history (EIP-4444),
+ * and then serves only the header.
+ *
+ * @throws Fault master/client-error, master/client-garbled, and the errors of ExecutionClient.call
  */
 export async function fetchGenesisHeader(client: ExecutionClient): Promise<Header> {
   let reason = 'is it still starting?'
@@ -84,7 +93,7 @@ export async function fetchGenesisHeader(client: ExecutionClient): Promise<Heade
   return decode('0', () => headerFromJson(outcome.result))
 }
 
-/** Before the Merge only. */
+/** Fetches a block's ommer headers. Only pre-Merge blocks have any. */
 function fetchOmmers(client: ExecutionClient, hash: BlockHash, count: number): Promise<Header[]> {
   const indexes = Array.from({ length: count }, (_, index) => `0x${index.toString(16)}`)
   return Promise.all(
@@ -100,7 +109,7 @@ function decode<T>(block: string, decoder: () => T): T {
     return decoder()
   } catch (cause) {
     if (!(cause instanceof Fault)) throw cause
-    const message = `the execution client's block ${block} cannot be decoded: ${messageOf(cause)}`
+    const message = `cannot decode block ${block} from execution client: ${messageOf(cause)}`
     throw new Fault('master/client-garbled', message, { block }, { cause })
   }
 }

@@ -1,4 +1,6 @@
-/** Checks that the execution client runs the chain of the given genesis, before its data is trusted. */
+/**
+ * Verifies that the execution client is on the chain of the genesis file, before any of its data is trusted.
+ */
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
@@ -6,17 +8,21 @@ import type { Header } from '#chain/header/header.ts'
 import type { ExecutionClient } from './client.ts'
 import { fetchGenesisHeader } from './fetch.ts'
 
-/** The root of a trie without entries. */
+/** The root of an empty trie. */
 const EMPTY_ROOT = '0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421'
 
 export interface Identified {
-  /** The client's block 0: what its block 1 names as parent. */
+  /** The client's block 0, which is the parent of its block 1. */
   readonly baseHeader: Header
   /** web3_clientVersion. */
   readonly version: string
 }
 
-/** @throws Fault master/foreign-client, and those of ExecutionClient.call */
+/**
+ * Checks the client's chain ID and genesis block against `genesis`.
+ *
+ * @throws Fault master/foreign-client, and the errors of ExecutionClient.call
+ */
 export async function identify(client: ExecutionClient, genesis: Genesis): Promise<Identified> {
   const chainId = BigInt(String(await client.call('eth_chainId', [])))
   const version = String(await client.call('web3_clientVersion', []))
@@ -24,7 +30,7 @@ export async function identify(client: ExecutionClient, genesis: Genesis): Promi
   if (chainId !== genesis.config.chainId || !isBlockZero(baseHeader, genesis.header, version))
     throw new Fault(
       'master/foreign-client',
-      `the execution client is on chain ${chainId} with genesis ${baseHeader.hash}, the genesis file says chain ${genesis.config.chainId} with genesis ${genesis.header.hash}: give the file that the client was started with`,
+      `chain mismatch: the execution client is on chain ${chainId} with genesis ${baseHeader.hash}, but the genesis file is for chain ${genesis.config.chainId} with genesis ${genesis.header.hash}: pass the file that the client was started with`,
       {
         clientChainId: String(chainId),
         clientGenesis: baseHeader.hash,
@@ -36,9 +42,9 @@ export async function identify(client: ExecutionClient, genesis: Genesis): Promi
 }
 
 /**
- * With a genesis file, anvil 1.7.1 puts the empty state root and its own gas limit in block 0. Its state is
- * still the file's, and block 1 has the true root. So its block 0 is the base, and the other fields must
- * match the file.
+ * Returns whether the client's block 0 matches the genesis file. anvil 1.7.1 puts the empty state root and
+ * its own gas limit in block 0, although its state is the file's and block 1 has the correct root. Its block
+ * 0 is accepted if the timestamp and base fee match.
  */
 function isBlockZero(theirs: Header, ours: Header, version: string): boolean {
   if (theirs.hash === ours.hash) return true

@@ -1,7 +1,7 @@
 /**
- * Polls a client that has no WebSocket for its block number. The interval is a fraction of the block time,
- * which is learned from the answers. An unchanged number is ignored: the follower's poll of the head's hash
- * finds a reorganisation to the same height.
+ * Polls `eth_blockNumber` on an execution client that has no WebSocket. The interval is a fraction of the
+ * block time, which is estimated from the responses. A reorg to the same height leaves the number unchanged;
+ * the follower's own poll of the head hash detects it.
  */
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -12,20 +12,24 @@ const POLLS_PER_BLOCK = 10
 /** Bounds of the poll interval. The maximum also applies if the block time is unknown and nothing moves. */
 const HEAD_POLL_MS_MIN = 20
 const HEAD_POLL_MS_MAX = 1_000
-/** Until two heads were seen. */
+/** The interval until the block time is known. */
 const HEAD_POLL_MS_FIRST = 100
 
 export interface HeadPoll {
   readonly call: (method: string, params: readonly unknown[]) => Promise<unknown>
-  /** At each answer. */
+  /** Called after each response. */
   readonly onAnswer: () => void
-  /** The number moved, or was heard for the first time. */
+  /** Called for the first block number and whenever it changes. */
   readonly onNews: () => void
-  /** Asked after each answer. */
+  /** Checked after each response. Polling stops when it returns false. */
   readonly goOn: () => boolean
 }
 
-/** Polls at least once. @throws Fault master/client-garbled, and those of the call */
+/**
+ * Polls at least once, and then until `shouldContinue` returns false or the signal is aborted.
+ *
+ * @throws Fault master/client-garbled, and the errors of `call`
+ */
 export async function pollHeads(
   { call, onAnswer, onNews, goOn }: HeadPoll,
   clock: Clock,
@@ -56,6 +60,6 @@ function blockNumber(result: unknown): number {
   if (Number.isSafeInteger(number)) return number
   throw new Fault(
     'master/client-garbled',
-    `the execution client says that its block number is ${JSON.stringify(result)}`,
+    `invalid block number from execution client: ${JSON.stringify(result)}`,
   )
 }

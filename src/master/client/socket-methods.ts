@@ -1,6 +1,7 @@
 /**
- * The methods that a master calls over a client's socket. The socket serves every namespace, and some methods can ruin the node. So a call of
- * any other method is a bug, and ends the process before it is sent.
+ * Allowlist of the methods that a master may call over IPC. The IPC socket exposes every namespace, including
+ * methods that can destroy the node. Calling any other method is a bug, and crashes the process before the
+ * call is sent.
  */
 import { assert } from '#lib/assert.ts'
 import { methodOf } from '#rpc/method-table.ts'
@@ -20,7 +21,7 @@ const OWN: ReadonlySet<string> = new Set([
   // With --engine only, for a client that has left the cluster's chain.
   'debug_setHead',
   'admin_nodeInfo',
-  // For a replica that copies the state, and only if the client has no room for another peer.
+  // For a replica's state sync, and only if the client has no free peer slot.
   'admin_addTrustedPeer',
   // With --peer-clients only.
   'admin_peers',
@@ -28,10 +29,10 @@ const OWN: ReadonlySet<string> = new Set([
   'admin_removePeer',
 ])
 
-/** Calls of gateways are in the table of methods. */
+/** Asserts that `method` is allowlisted here or marked as forwarded in the method table. */
 export function checkSocketMethod(method: string): void {
   assert(
     OWN.has(method) || methodOf(method)?.forwarded === true,
-    'a master calls only listed methods over a socket',
+    'a master calls only allowlisted methods over IPC',
   )
 }

@@ -20,10 +20,10 @@ const refAt = (number: number): BlockRef => ({
   hash: `0x${number.toString(16).padStart(64, '0')}` as BlockHash,
 })
 
-test('a killed client that goes back below the remembered chain is waited for', async () => {
+test('ChainWalker waits for a crashed client whose head fell below the retained chain', async () => {
   const named: BlockRef[] = []
   const executor = {
-    ask: async (_: 'hashAt', { number }: { number: number }) =>
+    request: async (_: 'hashAt', { number }: { number: number }) =>
       number < 500 ? undefined : refAt(number).hash,
   } as unknown as ExecutorDoor
   const walk = createWalk(refAt(790), {
@@ -43,7 +43,7 @@ test('a killed client that goes back below the remembered chain is waited for', 
   assert.deepEqual([named, walk.head()], [[refAt(700)], refAt(790)])
 })
 
-test('a walk that finds no parent says once which block is missing', async () => {
+test('ChainWalker logs a missing parent block once', async () => {
   const missing: unknown[] = []
   const nothing = () => assert.fail('nothing is executed or named')
   const walk = createWalk(refAt(7), {
@@ -62,16 +62,16 @@ test('a walk that finds no parent says once which block is missing', async () =>
   assert.deepEqual(missing, [describeBlock(refAt(9))])
 })
 
-test('a branch from below the remembered chain is a foreign chain when it has grown far ahead', async () => {
+test('ChainWalker reports a foreign chain when a branch from below the retained chain is far ahead', async () => {
   const nothing = () => assert.fail('nothing is executed or named')
   const other = (number: unknown) => ({ number, hash: refAt(1e6 + Number(number)).hash })
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 500 ? undefined : refAt(number).hash)
   const walk = createWalk(refAt(502), {
     clock: createVirtualClock(),
     client: {
-      ask: async (_: string, [number]: unknown[]) => ({ result: other(number) }),
+      request: async (_: string, [number]: unknown[]) => ({ result: other(number) }),
     } as unknown as ExecutionClient,
-    executor: { ask: hashAt } as unknown as ExecutorDoor,
+    executor: { request: hashAt } as unknown as ExecutorDoor,
     ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
     metrics: createMasterMetrics(createMeterRegistry()),
   })
@@ -80,7 +80,7 @@ test('a branch from below the remembered chain is a foreign chain when it has gr
   })
 })
 
-test('a near head on a branch from below the remembered chain is refused, and the master goes on', async () => {
+test('ChainWalker rejects a nearby head whose branch forks below the retained chain, without failing', async () => {
   const nothing = () => assert.fail('nothing is executed or named')
   const chain = createChainBuilder()
   const headers = Array.from({ length: 5 }, () => chain.next().block.header)
@@ -90,7 +90,7 @@ test('a near head on a branch from below the remembered chain is refused, and th
   const walk = createWalk(refAt(4), {
     clock: createVirtualClock(),
     client: { call } as unknown as ExecutionClient,
-    executor: { ask: hashAt } as unknown as ExecutorDoor,
+    executor: { request: hashAt } as unknown as ExecutorDoor,
     ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
     metrics: createMasterMetrics(createMeterRegistry()),
   })
@@ -100,22 +100,22 @@ test('a near head on a branch from below the remembered chain is refused, and th
   )
 })
 
-test('a client far ahead that refuses calls for a while is not taken for a foreign chain', async () => {
+test('ChainWalker does not mistake temporary errors of a client that is far ahead for a foreign chain', async () => {
   const nothing = () => assert.fail('nothing is executed or named')
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => refAt(number).hash
   const walk = createWalk(refAt(502), {
     clock: createVirtualClock(),
     client: {
-      ask: async () => ({ error: { code: -32005, message: 'rate limit' } }),
+      request: async () => ({ error: { code: -32005, message: 'rate limit' } }),
     } as unknown as ExecutionClient,
-    executor: { ask: hashAt } as unknown as ExecutorDoor,
+    executor: { request: hashAt } as unknown as ExecutorDoor,
     ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
     metrics: createMasterMetrics(createMeterRegistry()),
   })
   assert.equal(await walk.advance(refAt(2_000), new AbortController().signal), 'left')
 })
 
-test('heads that the client has announced are named on the way, but none below the old head', async () => {
+test('ChainWalker publishes announced heads on the way, but none below the old head', async () => {
   const chain = createChainBuilder()
   const headers = Array.from({ length: 6 }, () => chain.next().block.header)
   const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
@@ -130,7 +130,7 @@ test('heads that the client has announced are named on the way, but none below t
     client: {
       call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
     } as unknown as ExecutionClient,
-    executor: { ask } as unknown as ExecutorDoor,
+    executor: { request: ask } as unknown as ExecutorDoor,
     fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ToExecute,
     execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as Executed,
     async onFrame({ block }, role) {
@@ -147,7 +147,7 @@ test('heads that the client has announced are named on the way, but none below t
   assert.deepEqual(named, [3, 4, 6])
 })
 
-test('a refused block is not executed for each head above it, but again after a pause', async () => {
+test('ChainWalker retries a rejected block after a delay, not for each new head', async () => {
   const clock = createVirtualClock()
   const chain = createChainBuilder()
   const headers = Array.from({ length: 3 }, () => chain.next().block.header)
@@ -160,7 +160,9 @@ test('a refused block is not executed for each head above it, but again after a 
     client: {
       call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
     } as unknown as ExecutionClient,
-    executor: { ask: async (_: string, { number }: BlockRef) => own.get(number) } as unknown as ExecutorDoor,
+    executor: {
+      request: async (_: string, { number }: BlockRef) => own.get(number),
+    } as unknown as ExecutorDoor,
     fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ToExecute,
     execute: async ({ block }) =>
       (outcomes[executions++] ?? { frame: { block: refOf(block.header) } }) as Executed,
@@ -179,7 +181,7 @@ test('a refused block is not executed for each head above it, but again after a 
   assert.deepEqual([await walk.advance(third, signal), walk.head()], ['reached', third])
 })
 
-test('at a gap near the head, the blocks come from the feed, but only once for a head', async () => {
+test('ChainWalker fills a gap near the head from the feed, at most once per head', async () => {
   const chain = createChainBuilder()
   const headers = Array.from({ length: 4 }, () => chain.next().block.header)
   const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
@@ -200,7 +202,7 @@ test('at a gap near the head, the blocks come from the feed, but only once for a
       client: {
         call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
       } as unknown as ExecutionClient,
-      executor: { ask } as unknown as ExecutorDoor,
+      executor: { request: ask } as unknown as ExecutorDoor,
       fetch: async (hash) =>
         hash === second.hash ? lacking() : ({ block: { header: headerOf(hash) } } as ToExecute),
       execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as Executed,

@@ -1,8 +1,10 @@
 /**
- * Brings the master's store to the head of the execution client. A new head may be twenty blocks further, on another branch, or an ancestor. So
- * the walk follows the parents by hash to a block of the store, undoes the blocks above it, and executes the branch, parents first. If the
- * store is far behind, hashes are asked for by number, in windows. Each block is still fetched by its hash and executed only on its parent. So
- * a branch that changes meanwhile is noticed at a wrong parent.
+ * The chain walker advances the master's local chain to the execution client's head, which may be many blocks
+ * ahead, on another branch, or an ancestor.
+ *
+ * It follows parent hashes back to a local block, undoes the local blocks above it, and executes the new
+ * branch in order. When far behind, it looks up hashes by number, one window at a time. Each block is still
+ * fetched by hash and executed only on its parent, so a concurrent reorg shows up as a parent mismatch.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { describeBlock, sameBlock } from '#chain/block/block-ref.ts'
@@ -15,83 +17,101 @@ import type { EncodedFrame, Executed, ExecutorDoor, ToExecute } from '#master/ex
 import type { MasterMetrics } from '#master/metrics.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS, masterLimits } from '#master/limits.ts'
 
-/** Further behind than this, hashes come by number. */
+/** When further behind than this, hashes are looked up by number. */
 const FAR_BEHIND_BLOCKS = 256
 /**
  * Block numbers requested at once when far behind. The newest are left out, because they may still change.
  */
 const WINDOW_BLOCKS = 128
-/** The longest branch that is walked by parents: deeper than any horizon of undoing. */
+/** The longest branch that is followed by parent hashes. It exceeds the depth that can be undone. */
 const WALK_BLOCKS_MAX = masterLimits.reorgDepthMax.value
-/** Whole blocks fetched ahead of the one that is executed. */
+/** Full blocks that are prefetched while one executes. */
 const AHEAD_BLOCKS_MAX = 8
-/** Further behind than this, or at a gap, blocks are taken from the feed as far as they are there. */
+/** When further behind than this, or at a gap, blocks are applied from the feed as far as it has them. */
 const FROM_FEED_BLOCKS = 32
-/** A head is named at least this often while a long branch is executed. */
+/** A head event is published at least this often while a long branch is executed. */
 const NAMED_EVERY_BLOCKS = 32
-/** Blocks remembered as refused, so that each new head on top of one is not executed again. */
+/** Rejected blocks that are remembered, so that each new head on top of one does not execute it again. */
 const REJECTED_BLOCKS_MAX = 64
-/** The cause may have been a wrong answer that the client does not repeat. */
+/**
+ * Delay before a rejected block is retried. The cause may have been a single bad response from the client.
+ */
 const REJECTED_RETRY_MS = 30_000
 
 /**
- * `left`: the client no longer has that branch, or is far behind; its next head tells where it went.
- * `gap`: the client no longer has the state on which the next block is executed.
- * `held`: the next block is above the ceiling.
+ * The result of advancing to a head:
+ * - `reached`: the head is on the local chain.
+ * - `left`: the client no longer has that branch, or is far behind. Its next head shows where it went.
+ * - `refused`: a block is invalid, or the branch forks below the oldest block that can be undone.
+ * - `gap`: the client no longer has the parent state of the next block.
+ * - `held`: the next block is above the ceiling.
  */
 export type Advance = 'reached' | 'left' | 'refused' | 'gap' | 'held'
 
 export interface WalkCollaborators {
   readonly client: ExecutionClient
   readonly executor: ExecutorDoor
-  /** A block with all that its execution needs; undefined if the client does not have it (any more). */
+  /**
+   * Fetches a block with everything needed to execute it. Resolves with undefined if the client does not have
+   * it.
+   */
   readonly fetch: (hash: BlockHash) => Promise<ToExecute | 'gap' | undefined>
   readonly execute: (fetched: ToExecute) => Promise<Executed | 'gap'>
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
   /**
-   * Called for each executed block, which becomes the head or is only passed. Resolves when there is room for
-   * the next.
+   * Called for each executed block, which is either a new head or an intermediate block (`passed`). Resolves
+   * when there is capacity for the next one.
    */
   readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
-  /** Heads of the client that came while this master was busy. */
+  /** Heads that the client announced while this master was busy. */
   readonly announced?: { take(hash: BlockHash): boolean }
-  /** The highest number that may be executed now. */
+  /** Returns the highest block number that may be executed now. */
   readonly ceiling?: () => number
-  /** Takes blocks above the local head from elsewhere, up to a number; gives the new local head. */
+  /** Applies blocks from the feed on top of the local head, up to `upTo`, and returns the new local head. */
   readonly fromFeed?: (own: BlockRef, upTo: number, signal: AbortSignal) => Promise<BlockRef>
-  /** The client's head is a block whose frame was handed on before; resolves when there is room for the next. */
+  /**
+   * Called for a new head whose frame was already passed to `onFrame`. Resolves when there is capacity for
+   * the next one.
+   */
   readonly onHead: (head: BlockRef) => Promise<void>
 }
 
 export interface Walk {
   head(): BlockRef
-  /** @throws Fault master/foreign-chain, replica/too-deep, and those of ExecutionClient.call */
+  /**
+   * Advances the local chain to `target`.
+   *
+   * @throws Fault master/foreign-chain, replica/too-deep, and the errors of ExecutionClient.call
+   */
   advance(target: BlockRef, signal: AbortSignal): Promise<Advance>
-  /** The executor was opened again at this block. */
+  /** Resets the local head after the executor was reopened at this block. */
   restart(at: BlockRef): void
 }
 
 export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
   const { client, executor, clock, log, metrics, ceiling = () => Number.POSITIVE_INFINITY } = parts
   const orphaned = logTrouble(log, {
-    says: 'the client does not give a block between its head and the own chain: the next poll tries again',
-    over: "the client's head leads to the own chain again",
+    says: 'execution client is missing a block between its head and the local chain; retrying at the next poll',
+    over: "execution client's head connects to the local chain again",
   })
   const astray = logTrouble(log, {
-    says: "the client's branch begins below the oldest block that this master can undo: it waits for another head",
-    over: 'the client is on a branch that this master can follow again',
+    says: "execution client's branch forks below the oldest block that this master can undo; waiting for another head",
+    over: 'execution client is back on a branch that this master can follow',
   })
-  /** The time from which each refused block may be executed again. */
+  /** The time at which each rejected block may be retried. */
   const refused = new Map<BlockHash, number>()
   let own = start
-  /** Blocks handed on since a head was last named, including those of abandoned branches. */
+  /** Blocks passed to `onFrame` since the last head event, including those of abandoned branches. */
   let unnamed = 0
-  /** The client has refused what the block above this one needs, from that time on. */
+  /** Since when the client has failed to serve what the child of `above` needs. */
   let failing: { readonly above: BlockHash; readonly sinceMs: number } | undefined
 
-  /** A killed client may go back thousands of blocks, and comes forward again. An executor without a store does not know them. */
+  /**
+   * Returns whether a block is below the retained chain. A crashed client may rewind thousands of blocks
+   * before it catches up again, and a stateless executor does not remember that many.
+   */
   const isForgotten = async ({ number }: BlockRef): Promise<boolean> =>
     number <= own.number && (await executor.ask('hashAt', { number })) === undefined
 
@@ -99,13 +119,13 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     ref.number <= own.number && (await executor.ask('hashAt', { number: ref.number })) === ref.hash
 
   /**
-   * The blocks from the local chain to `target`, oldest first, and the block of the local chain below them.
+   * Follows parent hashes from `target`. Returns the common ancestor and the hashes above it, oldest first.
    */
   const byParents = async (target: BlockRef): Promise<Found> => {
     const hashes: BlockHash[] = []
     let cursor = target
     while (!(await isOwn(cursor))) {
-      // A restarted client may be on a branch that the chain has left. One that grows far ahead is a foreign chain.
+      // A restarted client may be on a stale branch. It counts as a foreign chain only if it grows far ahead.
       if (await isForgotten(cursor)) {
         astray.met({ head: describeBlock(target), own: describeBlock(own) })
         return 'refused'
@@ -127,7 +147,7 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     let ancestor = own.number
     for (;;) {
       const theirs = await fetchRef(client, ancestor)
-      // A block that the client refuses or lacks is no sign of another branch.
+      // An error or a missing block is no evidence of another branch.
       if (theirs === undefined) {
         orphaned.met({ head: describeBlock(target), missing: ancestor, own: describeBlock(own) })
         return 'left'
@@ -146,7 +166,10 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
 
   const undoTo = async (ancestor: BlockRef): Promise<void> => {
     if (sameBlock(ancestor, own)) return
-    log.info('the client left a branch', { from: describeBlock(own), ancestor: describeBlock(ancestor) })
+    log.info('chain reorg on execution client', {
+      from: describeBlock(own),
+      ancestor: describeBlock(ancestor),
+    })
     metrics.reorgs.add(1)
     own = await executor.ask('undoTo', { number: ancestor.number })
   }
@@ -157,7 +180,9 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     return 'refused'
   }
 
-  /** A block that was refused is never skipped as a gap: only an operator may decide that, by a restart. */
+  /**
+   * A rejected block is never skipped as a gap. Only an operator may decide that, by restarting the master.
+   */
   const executeUnlessRefused = async (branch: Branch, signal: AbortSignal): Promise<Advance> => {
     const doubted = branch.hashes.find((hash) => refused.has(hash))
     if (doubted === undefined) return execute(branch, signal)
@@ -180,7 +205,7 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
       if ('refusal' in outcome) return refuse(fetched.block.header.hash)
       own = outcome.frame.block
       refused.delete(own.hash)
-      // Half a reorganisation must not lower the head.
+      // A partly applied reorg must not lower the head.
       const wasHead = parts.announced?.take(own.hash) === true && own.number >= before
       const isNamed = ++unnamed === NAMED_EVERY_BLOCKS || own.hash === last || wasHead
       if (isNamed) unnamed = 0
@@ -189,7 +214,10 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     return 'reached'
   }
 
-  /** If a branch cannot be executed to its end, replicas still get its good blocks. */
+  /**
+   * Executes a branch. If it fails partway, its valid blocks still get a head event so that replicas apply
+   * them.
+   */
   const executeGood = async (branch: Branch, signal: AbortSignal): Promise<Advance> => {
     const nameOwn = async (): Promise<void> => {
       if (unnamed === 0) return
@@ -202,13 +230,16 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
       if (outcome !== 'left') await nameOwn()
       return outcome
     } catch (thrown) {
-      // The trouble may pass, so half a reorganisation must not lower the head.
+      // The error may be transient, so a partly applied reorg must not lower the head.
       if (thrown instanceof Fault && !signal.aborted && own.number > before) await nameOwn()
       throw thrown
     }
   }
 
-  /** Whether the feed had a block. Never the target: a master that cannot execute a head does not serve. */
+  /**
+   * Applies blocks from the feed and returns whether there were any. It stops below the target, because a
+   * master that cannot execute the head must not serve.
+   */
   const takeFromFeed = async (target: BlockRef, signal: AbortSignal): Promise<boolean> => {
     const before = own
     own = (await parts.fromFeed?.(own, target.number - 1, signal)) ?? own
@@ -216,8 +247,9 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
   }
 
   /**
-   * A restarted client may lack even recent states, and other masters may have published those blocks. geth does
-   * not admit such a gap, but keeps failing. One error is no reason to trust another master.
+   * Executes a branch, and falls back to the feed at a gap. A restarted client may lack even recent states,
+   * while other masters have published those blocks. geth does not report such a gap but keeps failing, so
+   * persistent errors count as a gap too. A single error is no reason to trust another master.
    */
   const executeOrTake = async (
     branch: Branch,
@@ -235,7 +267,10 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     }
   }
 
-  /** Saves the client a walk. On another branch there would be lower blocks to execute. */
+  /**
+   * Avoids a pointless walk at the ceiling. If the client is on another branch, there may be lower blocks to
+   * execute.
+   */
   const isAtCeiling = async (): Promise<boolean> =>
     own.number >= ceiling() && (await fetchRef(client, own.number))?.hash === own.hash
 
@@ -264,8 +299,8 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
         if (far) log.info('catching up', { head: own.number, target: target.number })
       }
       astray.over()
-      // If the target is an ancestor (the client lost its newest blocks), the master keeps its state. The
-      // feed decides whether this head counts.
+      // If the target is an ancestor (the client lost its newest blocks), the master keeps its state. Fork
+      // choice decides whether this head counts.
       if (!named) await parts.onHead(target)
       return 'reached'
     },
@@ -279,7 +314,7 @@ interface Branch {
   readonly hashes: readonly BlockHash[]
 }
 
-/** Blocks in order, a few of them fetched while the first is executed. */
+/** Yields blocks in order, prefetching the next few while the caller executes the current one. */
 async function* fetchAhead(
   fetch: WalkCollaborators['fetch'],
   hashes: readonly BlockHash[],
@@ -289,7 +324,7 @@ async function* fetchAhead(
   for (let i = 0; i < hashes.length; i++) {
     for (; asked < hashes.length && asked < i + AHEAD_BLOCKS_MAX; asked++) {
       const fetched = fetch(hashes[asked] as BlockHash)
-      fetched.catch(() => {}) // seen when its turn comes, or never: the branch was left
+      fetched.catch(() => {}) // rethrown when awaited, or dropped if the branch is abandoned
       fetching.push(fetched)
     }
     yield await fetching.shift()
@@ -299,7 +334,7 @@ async function* fetchAhead(
 function foreignChain(target: BlockRef, own: BlockRef): Fault {
   return new Fault(
     'master/foreign-chain',
-    `the client's block ${describeBlock(target)} does not meet the own chain at ${describeBlock(own)} within ${WALK_BLOCKS_MAX} blocks`,
+    `the execution client's block ${describeBlock(target)} has no common ancestor with the local head ${describeBlock(own)} within ${WALK_BLOCKS_MAX} blocks`,
     { target: target.hash, own: own.hash },
   )
 }

@@ -1,6 +1,6 @@
 /**
- * What disputes, agreement and fences mean for a master's walk. It rests during a dispute, stays near the cluster's
- * head while blocks wait for votes, and derives its blocks again after a fence.
+ * Enforces disputes, agreement and fences on a master's chain walker. The walker pauses during a dispute,
+ * stays close to the cluster's head while blocks wait for votes, and derives its blocks again after a fence.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { KEPT_BLOCKS } from '#feed/fork-choice/tree.ts'
@@ -14,7 +14,7 @@ const UNCONFIRMED_BLOCKS_MAX = 128
 
 type Parts = Pick<FromFeedParts, 'index' | 'executor' | 'log'> & { readonly readBack: ReadBack }
 
-/** The highest block that a master may execute now. */
+/** Returns the highest block number that a master may execute now. */
 export function ceilingOf(readBack: ReadBack): number {
   const trust = readBack.trust()
   if (trust.dispute() !== undefined) return 0
@@ -22,7 +22,7 @@ export function ceilingOf(readBack: ReadBack): number {
   return (readBack.heads()?.head.number ?? 0) + UNCONFIRMED_BLOCKS_MAX
 }
 
-/** Wraps a walk, so that it first rewinds if a fence requires that. */
+/** Wraps a chain walker so that it pauses during a dispute, and first rewinds if a fence requires it. */
 export function obeyFences(walk: Walk, publisher: Pick<Publisher, 'restart'>, parts: Parts): Walk {
   const { readBack } = parts
   return {
@@ -39,21 +39,21 @@ export function obeyFences(walk: Walk, publisher: Pick<Publisher, 'restart'>, pa
 }
 
 /**
- * Undoes the local blocks that are void or not on the cluster's chain, and gives the new local head. A
- * starting master calls it too: its earlier run may have ended before it obeyed a fence, or before it voted
- * for its newest blocks.
+ * Undoes the local blocks that a fence voided or that are not on the cluster's chain, and returns the new
+ * local head. It also runs at startup, because the previous process may have exited before it handled a fence
+ * or voted for its newest blocks.
  */
 export async function backToTrusted(own: BlockRef, parts: Parts): Promise<BlockRef> {
   const { readBack, executor, log } = parts
   const redo = readBack.redo()
   let number = own.number
   if (readBack.trust().agree() > 1) number = Math.min(number, readBack.heads()?.head.number ?? 0)
-  // A master without its checkpoint reads old fences again, and cannot undo that far.
+  // A master without its checkpoint replays old fences, and cannot undo that far.
   if (
     redo !== undefined &&
     (readBack.trust().voidFrom() === redo.from || own.number - redo.from < KEPT_BLOCKS)
   ) {
-    log.warn('a master is fenced: blocks are derived again', { from: redo.from })
+    log.warn('a master was fenced; deriving blocks again', { from: redo.from })
     number = Math.min(number, redo.from - 1)
   }
   const head = await backToCanonical(

@@ -13,7 +13,7 @@ import { encodeRecord } from '#feed/codec/record.ts'
 import { ceilingOf } from './obey.ts'
 import { watchTrust } from './watch.ts'
 
-test('a master says when the head waits for votes, and names a dispute even without its frames', async () => {
+test('watchAgreement reports missing votes, and reports a dispute even without its frames', async () => {
   const [clock, history, abort] = [createVirtualClock(), new History(), new AbortController()]
   const readBack = createReadBack('m1', createPrng(1), { onAlarm() {}, onLease() {} })
   const conditions = createMasterConditions({
@@ -37,7 +37,7 @@ test('a master says when the head waits for votes, and names a dispute even with
   assert.deepEqual(await after(2_000), [128, 'feed/unagreed'])
   assert.deepEqual(await after(9_000, 'head m2 1 checked=1 client=b'), [129])
   assert.deepEqual(await after(6_000, 'head m3 1 checked=1:x client=c'), [0, 'feed/disputed'])
-  assert.match(session.dispute?.text ?? '', /^m1 .* m3 .* block 1; the feed does not give both frames$/)
+  assert.match(session.dispute?.text ?? '', /^m1 .* m3 .* block 1; cannot read both frames from the feed$/)
   abort.abort()
   await assert.rejects(watching)
 })

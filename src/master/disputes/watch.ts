@@ -1,6 +1,7 @@
 /**
- * Tells operators why the head stands still: a dispute, or too few votes. The feed's machine knows only the hashes of
- * two disputed deltas, so the master reads both frames from the feed to name a key.
+ * Reports to operators why the cluster's head is stalled: a dispute, or too few votes. Fork choice has only
+ * the hashes of two disputed deltas, so the master reads both frames from the feed to find the first key that
+ * differs.
  */
 import { faultCode } from '#lib/fault.ts'
 import type { Dispute } from '#feed/fork-choice/effects.ts'
@@ -12,7 +13,8 @@ import { masterLimits } from '#master/limits.ts'
 import type { Session } from '#master/session/session.ts'
 
 /**
- * Attempts to find the key of one dispute. The feed may be away, or the second frame may not be whole yet.
+ * Attempts to find the differing key of a dispute. The feed may be unreachable, or the second frame may still
+ * be incomplete.
  */
 const LOOKS_MAX = 5
 
@@ -23,7 +25,7 @@ interface Parts {
   readonly ownNumber: () => number
 }
 
-/** Checks once per beat interval, until the signal is aborted. */
+/** Checks for disputes and missing votes once per heartbeat interval, until the signal is aborted. */
 export async function watchTrust(session: Session, parts: Parts, signal: AbortSignal): Promise<void> {
   const lookAtDispute = disputeWatch(session, parts)
   const lookAtVotes = votesWatch(session, parts)
@@ -31,7 +33,7 @@ export async function watchTrust(session: Session, parts: Parts, signal: AbortSi
     await lookAtDispute()
     lookAtVotes()
     if (parts.readBack.redo() !== undefined || parts.readBack.isBaseWanted()) {
-      session.settledHead = undefined // the walk has work, also if the client has no new block
+      session.settledHead = undefined // the walker has work even if the client has no new block
       session.news.ring()
     }
     await session.parts.clock.sleep(session.options.heartbeatMs, signal)
@@ -52,7 +54,7 @@ function disputeWatch(session: Session, parts: Parts): () => Promise<void> {
     if (dispute === undefined || session.dispute !== undefined) return
     const key = await describeKey(dispute, session, parts)
     if (key === undefined && ++looks < LOOKS_MAX) return
-    const text = `${describeDispute(dispute)}${key ?? '; the feed does not give both frames'}`
+    const text = `${describeDispute(dispute)}${key ?? '; cannot read both frames from the feed'}`
     session.dispute = { block: dispute.block.number, text }
     session.conditions.set('feed/disputed', true, { dispute: text })
   }

@@ -1,4 +1,7 @@
-/** Answers shared by the executors with and without a store. */
+/**
+ * Request handling shared by the stateful and stateless executors: encoding, checking and comparing frames,
+ * rejecting blocks, and building Engine API payloads.
+ */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
 import { requestsHash } from '#chain/block/roots.ts'
@@ -16,6 +19,7 @@ import type { EncodedFrame, FeedFrame, PayloadAnswer, Refusal } from './messages
 import { type DeltaDifference, firstDifference } from '#chain/delta/delta-difference.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 
+/** Encodes and compresses a frame for the feed, and attaches the metadata that its records carry. */
 export function encodedFrame(frame: Frame, compress: Compress): EncodedFrame {
   const { header } = frame.block
   return {
@@ -27,11 +31,10 @@ export function encodedFrame(frame: Frame, compress: Compress): EncodedFrame {
   }
 }
 
-const WRONG_BLOCK =
-  "a block is not what its header says: it is not published, and this master stays at the block's parent"
-const WRONG_WITNESS =
-  "the client's witness of a block lacks state that the block needs: this master stays at the block's parent"
+const WRONG_BLOCK = 'block does not match its header; not publishing it, and staying at its parent'
+const WRONG_WITNESS = 'witness from execution client lacks state that the block reads; staying at its parent'
 
+/** Logs and counts a rejected block. */
 export function refuse(
   refusal: Refusal,
   { log, metrics }: { readonly log: Logger; readonly metrics: MasterMetrics },
@@ -43,14 +46,14 @@ export function refuse(
   return { refusal }
 }
 
-/** The frame of another master, or why it is not taken. */
+/** Checks and decodes another master's frame, or returns why it cannot be applied. */
 export function provenFrame(
   named: FeedFrame,
   compress: Compress,
 ): { readonly frame: Frame } | { readonly why: string } {
   const verdict = checkFrame(named.bytes, named, 'strict', compress)
   if (verdict.kind === 'bad') return { why: verdict.why }
-  return named.level === 'none' ? { why: 'no master has proven it' } : { frame: verdict.frame }
+  return named.level === 'none' ? { why: 'no master has verified it' } : { frame: verdict.frame }
 }
 
 export function compareFrames(frames: readonly FeedFrame[], compress: Compress): DeltaDifference | undefined {
@@ -60,9 +63,10 @@ export function compareFrames(frames: readonly FeedFrame[], compress: Compress):
 }
 
 /**
- * The Engine API's call for a frame of the feed.
- * @param parts.execute gives the fields that only the block's execution tells
- * @param parts.unknown the answer if it cannot
+ * Builds the `engine_newPayload` call for a frame from the feed.
+ *
+ * @param deps.execute returns the fields that require executing the block
+ * @param deps.unknown the result if `execute` cannot provide them
  */
 export function payloadOf(
   named: FeedFrame,
@@ -77,7 +81,7 @@ export function payloadOf(
   if (verdict.kind === 'bad') return { kind: 'never', why: verdict.why }
   const { block, receipts } = verdict.frame
   const isUnknown = parts.config.unknownForks.some((fork) => hasReached(block.header, fork))
-  const why = isUnknown ? 'this release does not know its fork' : whyNoPayload(block)
+  const why = isUnknown ? 'this release does not support its fork' : whyNoPayload(block)
   if (why !== undefined) return { kind: 'never', why }
   const outside = withoutExecution(block, receipts, parts.config) ?? parts.execute(block)
   if (outside === undefined) return parts.unknown
@@ -87,8 +91,9 @@ export function payloadOf(
 }
 
 /**
- * Requests (EIP-7685) are usually absent, or are deposits, which follow from the logs. The header's hash
- * shows if these are all.
+ * Derives a block's requests (EIP-7685) without executing it. Usually there are none, or only deposits, which
+ * follow from the logs. Returns undefined if the header's requests hash shows that there are others, or if
+ * the block has an access list.
  */
 function withoutExecution(
   { header }: Block,
@@ -105,7 +110,10 @@ function withoutExecution(
   return equalBytes(requestsHash(requests), header.requestsHash) ? { requests } : undefined
 }
 
-/** Each block comes with its client's rules, which are nearly always those of the previous block. */
+/**
+ * Creates a chain config parser that memoizes its last result. Each block comes with its client's config,
+ * which rarely changes.
+ */
 export function rememberConfig(): (text: string) => ChainConfig {
   let last: { readonly text: string; readonly config: ChainConfig } | undefined
   return (text) => {

@@ -14,7 +14,7 @@ const with_ = (fields: Partial<Header>): Block => ({
 })
 const cancun = { parentBeaconBlockRoot: word(7), blobGasUsed: 0n, excessBlobGas: 16n }
 
-test('each fork has its own call', () => {
+test('newPayload selects the method version by fork', () => {
   assert.equal(newPayload(with_({}), {}).method, 'engine_newPayloadV2')
   const third = newPayload(with_(cancun), {})
   assert.equal(third.method, 'engine_newPayloadV3')
@@ -30,7 +30,7 @@ test('each fork has its own call', () => {
   assert.deepEqual([payload['blockAccessList'], payload['slotNumber']], ['0xc0', '0x12'])
 })
 
-test('a payload holds quantities without leading zeros, and no field of a later fork', () => {
+test('newPayload encodes quantities without leading zeros and omits fields of later forks', () => {
   const [payload] = newPayload(with_({}), {}).params as [Record<string, unknown>]
   assert.equal(payload['blockNumber'], '0x1')
   assert.equal(payload['blockHash'], block.header.hash)
@@ -40,7 +40,7 @@ test('a payload holds quantities without leading zeros, and no field of a later 
   assert.equal(later['excessBlobGas'], '0x10')
 })
 
-test('blocks that have no payload are named', () => {
+test('whyNoPayload rejects pre-Merge blocks', () => {
   assert.equal(whyNoPayload(with_({})), undefined)
   assert.match(whyNoPayload(with_({ difficulty: 1n })) ?? '', /before the Merge/)
 })

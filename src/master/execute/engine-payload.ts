@@ -1,6 +1,7 @@
 /**
- * Makes a payload of the Engine API (execution-apis, src/engine) from a block of the feed. The frame has everything except the requests of
- * EIP-7685 and the block access list of EIP-7928, which come from executing the block. Blocks from before the Merge have no payload.
+ * Converts a block from the feed into an `engine_newPayload` call (execution-apis, src/engine). A frame has
+ * every field except the requests (EIP-7685) and the block access list (EIP-7928), which come from executing
+ * the block. Pre-Merge blocks have no payload.
  */
 import type { Block, Withdrawal } from '#chain/block/frame.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
@@ -10,21 +11,22 @@ export interface EngineCall {
   readonly params: readonly unknown[]
 }
 
-/** The reason why a block has no payload; undefined if it has one. */
+/** Returns why a block has no payload, or undefined if it has one. */
 export function whyNoPayload({ header }: Block): string | undefined {
   return header.difficulty === 0n ? undefined : 'blocks from before the Merge have no payload'
 }
 
-/** The fields of a payload that a frame does not have. */
+/** The payload fields that a frame does not carry. */
 export interface OutsideFrame {
-  /** type ‖ data each, those without data too; from Prague on (EIP-7685). */
+  /** Each is type ‖ data, including those with empty data. Since Prague (EIP-7685). */
   readonly requests?: readonly Uint8Array[] | undefined
-  /** RLP, from Amsterdam on (EIP-7928). */
+  /** RLP-encoded. Since Amsterdam (EIP-7928). */
   readonly accessList?: Uint8Array
-  /** On a chain where it does not follow from the withdrawals. */
+  /** Set on chains where the root does not follow from the withdrawals. */
   readonly withdrawalsRoot?: Uint8Array | undefined
 }
 
+/** Builds the `engine_newPayload` call, V2 to V5, that matches the block's fork. */
 export function newPayload(
   block: Block,
   { requests, accessList, withdrawalsRoot }: OutsideFrame,
@@ -77,7 +79,7 @@ function withdrawalJson({ index, validatorIndex, address, amount }: Withdrawal):
   }
 }
 
-/** EIP-4844: of all blob transactions, in order. */
+/** Returns the versioned hashes of all blob transactions, in order (EIP-4844). */
 function versionedHashes({ transactions }: Block): Hex[] {
   return transactions.flatMap((one) =>
     one.type === 3 ? one.blobVersionedHashes.map((hash) => toHex(hash)) : [],

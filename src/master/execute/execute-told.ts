@@ -1,5 +1,6 @@
 /**
- * Executes a block on the state that a development client reports, for a store that does not have that state.
+ * Executes a block on unproven state reported by a dev node, when the master's own store does not have that
+ * state.
  */
 import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
@@ -10,7 +11,11 @@ import type { MissingState } from '#evm/stateless/guessed-state.ts'
 import { compareBytes, toHex } from '#lib/bytes.ts'
 import type { Refusal } from './messages.ts'
 
-/** @param hasCode whether the local store has the code with this hash */
+/**
+ * Derives a block's frame from unproven state, or returns the mismatch or the state that is still missing.
+ *
+ * @param hasCode whether the local store has the code with this hash
+ */
 export function executeTold(
   block: Block,
   { rules, told, hasCode }: { rules: Rules; told: Told; hasCode: (hash: Uint8Array) => boolean },
@@ -20,7 +25,7 @@ export function executeTold(
   return 'frame' in outcome ? { frame: withNewCodes(outcome.frame, told, hasCode) } : outcome
 }
 
-/** Code that an account was given without a block comes with the first block that changes the account. */
+/** Adds code that was set outside any block to the frame of the first block that changes its account. */
 function withNewCodes(frame: Frame, { codes }: Told, hasCode: (hash: Uint8Array) => boolean): Frame {
   const { accounts, codes: own } = frame.delta
   const named = new Set(

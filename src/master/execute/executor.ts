@@ -1,8 +1,13 @@
 /**
- * Turns blocks into proven frames. It is the only writer of the master's store, and has its own thread in production. A block is compared with
- * its header before its execution (hash, parent, roots of its lists) and after it (gas, receipts, bloom, requests, blob gas). A wrong block is
- * refused with the name of the field, and leaves the store unchanged. A block is committed before its frame is published. After a crash the
- * follower undoes blocks that are not whole on the feed and executes them again, so the store need not keep frames.
+ * The stateful executor: executes blocks on the master's store and turns them into verified frames. It is the
+ * store's only writer, and runs in its own thread in production.
+ *
+ * Each block is checked against its header before execution (hash, parent, roots of its lists) and after it
+ * (gas, receipts, bloom, requests, blob gas). An invalid block is rejected with the name of the mismatching
+ * field, and leaves the store unchanged.
+ *
+ * A block is committed before its frame is published. After a crash the follower undoes and re-executes the
+ * blocks whose frames are not complete on the feed, so the store does not need to keep frames.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
@@ -24,9 +29,9 @@ import { executeTold } from './execute-told.ts'
 import { type ExecutorReply, type ExecutorRequest, type Refusal, serveExecutor } from './messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 
-/** The master's store can always undo at least this many blocks, final or not. */
+/** The master's store can always undo at least this many blocks, finalized or not. */
 const HISTORY_BLOCKS = 1_024
-/** History rows dropped with one block: more than a block adds, so that dropping keeps up. */
+/** History rows pruned per block. It is more than a block adds, so that pruning keeps up. */
 const PRUNED_ROWS_MAX = 20_000
 
 export interface ExecutorCollaborators {
@@ -43,15 +48,17 @@ const CLAIMED = { senders: 'claimed', source: 'execute' } as const
 
 const NEEDS_PARENT = {
   kind: 'later',
-  why: 'part of its payload is known to who executes it, and its parent is not in the own store',
+  why: 'its payload requires executing it, and its parent is not in the local store',
 } as const
 
-/** Answers the follower's requests until the thread ends. */
+/**
+ * Starts the stateful executor, which serves the follower's requests from `mailbox` until the thread exits.
+ */
 export function createExecutor(
   mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
   given: ExecutorCollaborators,
 ): void {
-  // Its config gets the forks that the client has scheduled since the file was written.
+  // Copied, because its config is updated with forks that the client scheduled after the file was written.
   const parts = { ...given, genesis: { ...given.genesis } }
   const configOf = rememberConfig()
   const { store, genesis, metrics } = parts
@@ -115,7 +122,7 @@ export function createExecutor(
   })
 }
 
-/** Writes the frame, or refuses it if the state root does not match. */
+/** Commits a frame to the store, or returns a rejection if the state root does not match. */
 function commit(frame: Frame, store: Store, finalNumber: number): Refusal | undefined {
   const { header } = frame.block
   try {
@@ -137,7 +144,10 @@ function commit(frame: Frame, store: Store, finalNumber: number): Refusal | unde
   }
 }
 
-/** A wrong block is an outcome. An exception here is a bug or a broken store. */
+/**
+ * Executes a block on the store's head and checks it against its header. An invalid block is a normal result;
+ * an exception means a bug or a corrupt store.
+ */
 function prove(
   block: Block,
   told: Pick<Frame, 'senders' | 'source'>,
@@ -158,7 +168,7 @@ function prove(
       delta: checked.delta,
       deltaHash: checked.deltaHash,
       ...told,
-      // The trie proves it as it is committed.
+      // The state root is verified when the frame is committed.
       level: snapshot.trieRows() === undefined ? 'receipts' : 'root',
     }
     return { frame }
@@ -166,8 +176,8 @@ function prove(
 }
 
 /**
- * The results of executing a block that are not in its frame. Undefined if the store does not have the
- * parent's state.
+ * Re-executes a block to obtain the payload fields that its frame lacks. Returns undefined if the store does
+ * not have the parent state.
  */
 function executeAgain(block: Block, { store, genesis }: ExecutorCollaborators): OutsideFrame | undefined {
   const { header } = block

@@ -1,6 +1,6 @@
 /**
- * The messages between follower and executor: plain values that survive a structured clone between threads. Every request has an id and exactly
- * one reply, and the executor answers in order.
+ * The protocol between the follower and the executor thread. Messages are plain values that survive a
+ * structured clone. Each request has an id and exactly one reply, and the executor replies in order.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Block, Level } from '#chain/block/frame.ts'
@@ -16,7 +16,7 @@ import type { StoreIdentity } from '#store/identity.ts'
 import type { EngineCall } from './engine-payload.ts'
 import type { DeltaDifference } from '#chain/delta/delta-difference.ts'
 
-/** A frame ready for the feed: encoded by the executor, so that the follower never holds its parts apart. */
+/** A frame ready for the feed. The executor encodes it, so the follower never handles the decoded form. */
 export interface EncodedFrame {
   readonly block: BlockRef
   readonly parent: BlockHash
@@ -25,13 +25,13 @@ export interface EncodedFrame {
   readonly level: Level
 }
 
-/** A frame as it stands on the feed: its bytes, joined, and the facts in its records. */
+/** A frame as read from the feed: its reassembled bytes and the metadata of its records. */
 export type FeedFrame = Omit<FramePart, 'kind' | 'index' | 'count'>
 
 /**
- * A block that does not match its header: `field` is the header's, values are hex or decimal text. Two fields
- * say nothing about the block: `witness` names what its witness lacks, and `fork` a fork that is too old for
- * witnesses.
+ * Why a block was rejected. `field` names the mismatching header field, and the values are hex or decimal
+ * text. Two values of `field` do not mean that the block is invalid: `witness` reports state that its witness
+ * lacks, and `fork` a fork that is too old for witnesses.
  */
 export interface Refusal {
   readonly block: BlockRef
@@ -42,25 +42,25 @@ export interface Refusal {
 
 export interface ToExecute {
   readonly block: Block
-  /** If unset, the senders came with the block, and its execution proves them. */
+  /** If unset, the senders came with the block, and executing it verifies them. */
   readonly senders?: 'recovered'
   readonly source?: 'file' | 'bal' | 'proofs' | 'trace' | 'execute'
-  /** For an executor without a store, which has no other state. From sources `bal` and `proofs` it need not be whole. */
+  /** The parent state, for a stateless executor. It may be incomplete if `source` is `bal` or `proofs`. */
   readonly witness?: Proofs
-  /** The same from source `trace`, or from a replica (source `execute`). */
+  /** The parent state without proofs, from a dev node (source `trace`) or a replica (source `execute`). */
   readonly told?: Told
-  /** As in {@link LivingStart}, if the client's rules may have changed since. */
+  /** The current chain config as in {@link StatelessStart}, if it may have changed since the start. */
   readonly chainConfig?: string
   /**
-   * If the local state or the witness does not fit the block, the client is asked for its state. So a refusal
-   * is not an error yet.
+   * Set if the caller will fetch state from the client when the local state or the witness does not fit the
+   * block. A rejection is then not logged as an error.
    */
   readonly mayBeTold?: true
 }
 
 export type Executed = { readonly frame: EncodedFrame } | { readonly refusal: Refusal }
 
-/** Where an executor without a store begins, and begins again. */
+/** The starting point of a stateless executor, each time it is opened. */
 export interface LivingStart {
   /** `config` of the chain's genesis in geth's format, as JSON text. */
   readonly chainConfig: string
@@ -72,33 +72,39 @@ export type PayloadAnswer =
   | ({ readonly kind: 'payload' } & EngineCall)
   | { readonly kind: 'never' | 'later'; readonly why: string }
 
-/** Request kind → its values and its answer. */
+/** The parameters and the result of each kind of request. */
 interface Exchanges {
   /** Initialises an empty store, or checks that the store is of this chain. `baseHeader` is RLP. */
-  open: { ask: { identity: StoreIdentity; baseHeader: Uint8Array; living?: LivingStart }; answer: BlockRef }
-  /** `missing`: the block is to be asked for again, with this state too. Only from sources `bal`, `proofs` and `trace`. */
-  execute: { ask: ToExecute; answer: Executed | { missing: MissingState } }
-  /** Takes a block that another master has proven, on top of the head; `why` it was not taken. */
-  apply: { ask: FeedFrame; answer: { why?: string } }
+  open: {
+    params: { identity: StoreIdentity; baseHeader: Uint8Array; living?: LivingStart }
+    result: BlockRef
+  }
   /**
-   * The Engine API's call that gives this block to a client. `later`: the local store must have its parent
-   * first.
+   * Executes a block. `missing` means: send it again with this state added. Only sources `bal`, `proofs` and
+   * `trace` cause it.
    */
-  payload: { ask: FeedFrame; answer: PayloadAnswer }
-  /** The first key in which two frames of one block differ; undefined if one cannot be read. */
-  compare: { ask: readonly [FeedFrame, FeedFrame]; answer: DeltaDifference | undefined }
-  /** Undoes down to `number`, which becomes the head. */
-  undoTo: { ask: { number: number }; answer: BlockRef }
-  /** The local chain's block at `number`. */
-  hashAt: { ask: { number: number }; answer: BlockHash | undefined }
-  /** The client's finalized block. History below it is dropped over time. */
-  finalize: { ask: { number: number }; answer: undefined }
+  execute: { params: ToExecute; result: Executed | { missing: MissingState } }
+  /** Applies another master's verified frame on top of the head. `why` is set if it was rejected. */
+  apply: { params: FeedFrame; result: { why?: string } }
+  /**
+   * Builds the Engine API call that sends this block to a client. `later` means that the local store needs
+   * the parent first.
+   */
+  payload: { params: FeedFrame; result: PayloadAnswer }
+  /** Finds the first key in which two frames of one block differ. Undefined if either cannot be decoded. */
+  compare: { params: readonly [FeedFrame, FeedFrame]; result: DeltaDifference | undefined }
+  /** Undoes blocks down to `number`, which becomes the head. */
+  undoTo: { params: { number: number }; result: BlockRef }
+  /** Returns the hash of the local block at `number`. */
+  hashAt: { params: { number: number }; result: BlockHash | undefined }
+  /** Records the client's finalized block. History below it is pruned gradually. */
+  finalize: { params: { number: number }; result: undefined }
 }
 type Kind = keyof Exchanges
 
-export type ExecutorRequest = { [K in Kind]: { id: number; kind: K; ask: Exchanges[K]['ask'] } }[Kind]
+export type ExecutorRequest = { [K in Kind]: { id: number; kind: K; params: Exchanges[K]['params'] } }[Kind]
 export type ExecutorReply =
-  | { readonly id: number; readonly answer: unknown }
+  | { readonly id: number; readonly result: unknown }
   | {
       readonly id: number
       readonly failed: {
@@ -109,40 +115,47 @@ export type ExecutorReply =
     }
 
 export type ExecutorHandlers = {
-  [K in Kind]: (ask: Exchanges[K]['ask']) => Exchanges[K]['answer']
+  [K in Kind]: (params: Exchanges[K]['params']) => Exchanges[K]['result']
 }
 
-/** The follower's side. A failure of the executor rejects with the same Fault. */
+/**
+ * The follower's handle to the executor. If the executor throws a Fault, the request rejects with the same
+ * Fault.
+ */
 export interface ExecutorDoor {
-  ask<K extends Kind>(kind: K, ask: Exchanges[K]['ask']): Promise<Exchanges[K]['answer']>
-  /** Rejects all waiting and later requests, because the executor may end before it answers. */
+  ask<K extends Kind>(kind: K, params: Exchanges[K]['params']): Promise<Exchanges[K]['result']>
+  /** Rejects all pending and future requests, because the executor may exit before it replies. */
   close(): void
 }
 
-/** Executes a block that comes with all that it needs. */
+/** Executes a block that comes with all the state that it needs. */
 export async function executeWhole(asked: ToExecute, executor: ExecutorDoor): Promise<Executed> {
   const outcome = await executor.ask('execute', asked)
-  assert(!('missing' in outcome), 'only a block that comes with proofs is asked for again')
+  assert(!('missing' in outcome), 'only a block that comes with proofs can have missing state')
   return outcome
 }
 
+/**
+ * Creates the follower's handle to an executor, which sends requests over `mailbox` and matches replies by
+ * id.
+ */
 export function openExecutorDoor(mailbox: Mailbox<ExecutorRequest, ExecutorReply>): ExecutorDoor {
-  const pending = new Map<number, { settle(answer: unknown): void; fail(thrown: unknown): void }>()
-  const closed = new Fault('scope/closed', 'the executor is not asked any more')
+  const pending = new Map<number, { settle(result: unknown): void; fail(thrown: unknown): void }>()
+  const closed = new Fault('scope/closed', 'the executor client is closed')
   let isClosed = false
   let lastId = 0
   mailbox.onMessage((reply) => {
     const asked = pending.get(reply.id)
     pending.delete(reply.id)
-    if ('answer' in reply) asked?.settle(reply.answer)
+    if ('result' in reply) asked?.settle(reply.result)
     else asked?.fail(revive(reply.failed))
   })
   return {
-    ask<K extends Kind>(kind: K, ask: Exchanges[K]['ask']) {
+    ask<K extends Kind>(kind: K, params: Exchanges[K]['params']) {
       if (isClosed) return Promise.reject(closed)
-      const { promise, resolve, reject } = Promise.withResolvers<Exchanges[K]['answer']>()
-      pending.set(++lastId, { settle: resolve as (answer: unknown) => void, fail: reject })
-      mailbox.post({ id: lastId, kind, ask } as ExecutorRequest)
+      const { promise, resolve, reject } = Promise.withResolvers<Exchanges[K]['result']>()
+      pending.set(++lastId, { settle: resolve as (result: unknown) => void, fail: reject })
+      mailbox.post({ id: lastId, kind, params } as ExecutorRequest)
       return promise
     },
     close() {
@@ -153,14 +166,14 @@ export function openExecutorDoor(mailbox: Mailbox<ExecutorRequest, ExecutorReply
   }
 }
 
-/** The executor's side: one request at a time, in order. */
+/** Serves executor requests from `mailbox`, one at a time and in order. */
 export function serveExecutor(
   mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
   handlers: ExecutorHandlers,
 ): void {
-  mailbox.onMessage(({ id, kind, ask }) => {
+  mailbox.onMessage(({ id, kind, params }) => {
     try {
-      mailbox.post({ id, answer: handlers[kind](ask as never) })
+      mailbox.post({ id, result: handlers[kind](params as never) })
     } catch (thrown) {
       const detail = thrown instanceof Fault ? thrown.detail : {}
       mailbox.post({ id, failed: { code: faultCode(thrown), message: messageOf(thrown), detail } })
@@ -169,6 +182,6 @@ export function serveExecutor(
 }
 
 function revive(failed: { code: string | undefined; message: string; detail: object }): Error {
-  if (failed.code === undefined) return new Error(failed.message) // a bug there is a bug here
+  if (failed.code === undefined) return new Error(failed.message) // a bug in the executor stays a bug in the follower
   return new Fault(failed.code, failed.message, failed.detail as Record<string, unknown>)
 }

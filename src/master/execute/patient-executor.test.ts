@@ -24,7 +24,7 @@ function rig(outcomes: (Fault | string)[]) {
 }
 const full = new Fault('store/disk-low', 'no room')
 
-test('while the disk is full the same is asked again, and said once', async () => {
+test('retryOnDiskFull repeats a request while the disk is full and logs it once', async () => {
   const { executor, clock, errors, conditions } = rig([full, full, full, '0x1'])
   const asked = executor.ask('hashAt', { number: 1 })
   await clock.advance(500)
@@ -35,7 +35,7 @@ test('while the disk is full the same is asked again, and said once', async () =
   assert.deepEqual(conditions.all(), [])
 })
 
-test('any other failure is what it is', async () => {
+test('retryOnDiskFull rethrows any other error', async () => {
   const { executor, outcomes } = rig([new Fault('store/damaged', 'broken'), '0x1'])
   await assert.rejects(executor.ask('hashAt', { number: 1 }), { code: 'store/damaged' })
   assert.equal(outcomes.length, 1)

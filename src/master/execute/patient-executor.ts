@@ -1,6 +1,6 @@
 /**
- * An executor that waits while its disk is full. A write that failed had no effect, so it is repeated until there is room. Meanwhile the master
- * still beats and forwards calls.
+ * Wraps an executor client so that it retries requests while the disk is full. A failed write has no effect,
+ * so repeating it is safe. Meanwhile the master keeps sending heartbeats and forwarding calls.
  */
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -13,7 +13,7 @@ export function patientExecutor(
   door: ExecutorDoor,
   { clock, conditions }: { readonly clock: Clock; readonly conditions: MasterConditions },
 ): ExecutorDoor {
-  /** Writes that wait for room. Requests that only read are answered meanwhile. */
+  /** Writes that are waiting for disk space. Read-only requests are still served. */
   let waiting = 0
   return {
     async ask(kind, ask) {

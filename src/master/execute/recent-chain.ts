@@ -1,10 +1,12 @@
-/** The newest blocks of the local chain, by number. It replaces the store if a master has none. */
+/**
+ * The hashes of the newest local blocks, indexed by number. A stateless master keeps this instead of a store.
+ */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
 import { masterLimits } from '#master/limits.ts'
 
-/** As deep as a walk to the client's head goes back. A client may lose blocks that were final. */
+/** As deep as the chain walker goes back. A client may lose even finalized blocks. */
 const BLOCKS_MAX = masterLimits.reorgDepthMax.value
 
 export class RecentChain {
@@ -13,7 +15,7 @@ export class RecentChain {
 
   /** @param blocks in ascending order, without gaps. The last is the head. */
   constructor(blocks: readonly BlockRef[]) {
-    assert(blocks.length > 0, 'a chain begins at a block')
+    assert(blocks.length > 0, 'a chain has at least one block')
     assert(
       blocks.every(({ number }, i) => number === (blocks[0] as BlockRef).number + i),
       'the blocks of a chain have no gaps',
@@ -35,13 +37,17 @@ export class RecentChain {
     if (this.#blocks.length > BLOCKS_MAX) this.#blocks.shift()
   }
 
-  /** @throws Fault replica/too-deep if the block is not kept any more */
+  /**
+   * Drops the blocks above `number`.
+   *
+   * @throws Fault replica/too-deep if that block is no longer retained
+   */
   undoTo(number: number): void {
     const place = this.#placeOf(number)
     if (place < 0)
       throw new Fault(
         'replica/too-deep',
-        `block ${number} is below the ${BLOCKS_MAX} newest blocks of the own chain, which ends at ${describeBlock(this.head)}`,
+        `cannot undo to block ${number}: only ${BLOCKS_MAX} blocks up to the local head ${describeBlock(this.head)} are retained`,
         { number, head: this.head.number },
       )
     this.#blocks.length = Math.min(this.#blocks.length, place + 1)

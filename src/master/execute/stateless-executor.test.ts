@@ -70,7 +70,7 @@ async function frameOf(executor: ExecutorDoor, asked: ToExecute | undefined): Pr
 }
 const named = (frame: EncodedFrame): FeedFrame => ({ ...frame, frameDigest: frameDigestOf(frame.bytes) })
 
-test('an executor without a store proves blocks, goes back, and takes frames of other masters', async () => {
+test('the stateless executor verifies blocks, undoes them and applies frames of other masters', async () => {
   const chain = createChain(3)
   const executor = createExecutor()
   assert.deepEqual(await begin(executor, chain), chain.base)
@@ -89,13 +89,16 @@ test('an executor without a store proves blocks, goes back, and takes frames of 
 
   const second = named(frames[1] as EncodedFrame)
   assert.match((await executor.ask('apply', { ...second, frameDigest: '0x00' })).why ?? '', /digest/)
-  assert.match((await executor.ask('apply', { ...second, level: 'none' })).why ?? '', /no master has proven/)
+  assert.match(
+    (await executor.ask('apply', { ...second, level: 'none' })).why ?? '',
+    /no master has verified/,
+  )
   assert.deepEqual(await executor.ask('apply', second), {})
   assert.deepEqual(await frameOf(executor, chain.blocks[2]), last)
   await assert.rejects(executor.ask('undoTo', { number: -1 }), { code: 'replica/too-deep' })
 })
 
-test('a refused block leaves the executor at its parent', async () => {
+test('the stateless executor stays at the parent of a rejected block', async () => {
   const chain = createChain(1)
   const [one] = chain.blocks
   assert.ok(one)
@@ -112,7 +115,7 @@ test('a refused block leaves the executor at its parent', async () => {
   assert.deepEqual((await frameOf(executor, one)).block, refOf(one.block.header))
 })
 
-test('a client gets a block whose payload needs no execution', async () => {
+test('the stateless executor builds a payload that needs no execution', async () => {
   const chain = createChain(1)
   const executor = createExecutor()
   await begin(executor, chain)
@@ -120,7 +123,7 @@ test('a client gets a block whose payload needs no execution', async () => {
   assert.equal(answer.kind === 'payload' ? answer.method : answer.why, 'engine_newPayloadV4')
 })
 
-test('a block is executed by the rules that its client has now', async () => {
+test('the stateless executor uses the chain config that comes with a block', async () => {
   const chain = createChain(1)
   const [one] = chain.blocks
   assert.ok(one)

@@ -1,7 +1,7 @@
 /**
- * Turns blocks into proven frames without a store. The state that a block reads comes with it, as its
- * client's witness. Between blocks only the hashes of the newest ones are kept, so a restart or a long
- * absence costs nothing: the follower names the chain on which it continues.
+ * The stateless executor: turns blocks into verified frames without a store. Each block comes with the state
+ * that it reads, such as its witness. Only recent block hashes are kept between blocks, so a restart or a
+ * long outage costs nothing: the follower supplies the chain to continue from.
  */
 import { refOf } from '#chain/block/frame.ts'
 import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
@@ -27,10 +27,12 @@ export interface StatelessExecutorCollaborators {
 
 const NEEDS_STORE = {
   kind: 'never',
-  why: 'part of its payload comes from its execution, and this master has no store to execute it on',
+  why: 'its payload requires executing it, and this master has no store',
 } as const
 
-/** Answers the follower's requests until the thread ends. */
+/**
+ * Starts the stateless executor, which serves the follower's requests from `mailbox` until the thread exits.
+ */
 export function createStatelessExecutor(
   mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
   parts: StatelessExecutorCollaborators,
@@ -39,12 +41,12 @@ export function createStatelessExecutor(
   let opened: { readonly config: ChainConfig; readonly chain: RecentChain } | undefined
   const configOf = rememberConfig()
   const own = (): { readonly config: ChainConfig; readonly chain: RecentChain } => {
-    assert(opened !== undefined, 'an executor is opened before it is asked')
+    assert(opened !== undefined, 'the executor is opened before any other request')
     return opened
   }
   serveExecutor(mailbox, {
     open({ living }) {
-      assert(living !== undefined, 'a master without a store is told where to begin')
+      assert(living !== undefined, 'a stateless executor is opened with a starting point')
       const chain = new RecentChain(living.chain)
       opened = { config: configOf(living.chainConfig), chain }
       metrics.head.set(chain.head.number)
@@ -92,17 +94,17 @@ export function createStatelessExecutor(
       return chain.head
     },
     hashAt: ({ number }) => own().chain.hashAt(number),
-    finalize: () => undefined, // the chain has a fixed length, final or not
+    finalize: () => undefined, // the retained chain has a fixed length, regardless of finality
   })
 }
 
-/** Executes on the state that came with the block. */
+/** Executes a block on the state that came with it. */
 function derive({ block, witness, told, source }: ToExecute, rules: Rules) {
   if (told !== undefined) {
     const outcome = deriveByWord(block, rules, told)
     return 'frame' in outcome && source === 'execute' ? { frame: { ...outcome.frame, source } } : outcome
   }
-  assert(witness !== undefined, 'a block comes with the state that it reads where there is no store')
+  assert(witness !== undefined, 'a stateless executor receives each block with the state that it reads')
   return source === 'bal' || source === 'proofs'
     ? deriveByProofs(block, rules, { ...witness, source })
     : deriveBlock(block, rules, witness)

@@ -1,4 +1,7 @@
-/** Reads single frames from the feed, by the position of their first record. The caller checks them. */
+/**
+ * Random access to frames on the feed: reassembles a frame from the position of its first record. The caller
+ * verifies it.
+ */
 import { concatBytes } from '#lib/bytes.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
 import type { FramePart } from '#feed/records/records.ts'
@@ -9,16 +12,24 @@ import type { FeedFrame } from '#master/execute/messages.ts'
 const READ_BYTES_MAX = 4 * 1024 * 1024
 
 export interface FeedFrames {
-  /** Undefined if no frame begins there, or the feed has dropped it.
-   *  @throws what the log throws */
+  /**
+   * Reads the frame that starts at `position`. Resolves with undefined if none starts there or the feed has
+   * dropped it.
+   *
+   * @throws the errors of the record log
+   */
   at(position: number): Promise<FeedFrame | undefined>
 }
 
-/** @param read records from a position on, at least one if there is one */
+/**
+ * Creates a frame reader.
+ *
+ * @param read returns records from a position onwards, at least one if any exists
+ */
 export function createFeedFrames(
   read: (from: number, options: { readonly maxBytes: number }) => Promise<readonly LogRecord[]>,
 ): FeedFrames {
-  /** The records of the last read. They are kept because frames are read in sequence. */
+  /** The records of the last read, cached because frames are usually read in sequence. */
   let kept: readonly LogRecord[] = []
   const recordAt = async (position: number): Promise<LogRecord | undefined> => {
     const first = kept[0]?.position ?? 0
@@ -40,7 +51,7 @@ export function createFeedFrames(
         producer ??= record.producer
         if (record.producer !== producer || body.kind !== 'framePart') {
           if (first === undefined) return undefined
-          continue // other masters' records, and its own beats, stand between parts
+          continue // other masters' records and the producer's heartbeats may be interleaved with the parts
         }
         if (body.index !== parts.length || body.frameDigest !== (first ?? body).frameDigest) return undefined
         first ??= body

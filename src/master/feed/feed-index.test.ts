@@ -16,7 +16,7 @@ import type { FeedFrame } from '#master/execute/messages.ts'
 import { createFeedFrames } from './feed-frames.ts'
 import { FeedIndex } from './feed-index.ts'
 
-/** A feed that is written and indexed at once. */
+/** A feed that indexes each record as it is appended. */
 class Feed {
   readonly chain = createChainBuilder()
   readonly log = createMemoryRecordLog()
@@ -49,7 +49,7 @@ class Feed {
     this.#whole.judged(heads)
     this.index.take(position, record, effects, heads, this.#whole.settledNumber())
   }
-  /** Both masters in parts, those of m2 between those of m1. */
+  /** Publishes a frame from both masters, with their parts interleaved. */
   async publish(frame: Frame, partBytes = 900_000): Promise<void> {
     const parts = partsOf(frame, partBytes)
     for (const part of parts) {
@@ -80,7 +80,7 @@ function partsOf(frame: Frame, partBytes: number) {
 
 const numbers = (frames: readonly FeedFrame[]): number[] => frames.map(({ block }) => block.number)
 
-test('frames above a block come in order, put together from their parts, each with its bytes', async () => {
+test('FeedIndex finds the frames above a block in order, and they are reassembled from their parts', async () => {
   const feed = new Feed()
   await feed.begin()
   const frames: Frame[] = []
@@ -99,7 +99,7 @@ test('frames above a block come in order, put together from their parts, each wi
   assert.deepEqual(await feed.above(refOf((frames[4] as Frame).block.header)), [])
 })
 
-test('only the canonical chain counts, and from another branch nothing leads to it', async () => {
+test('FeedIndex returns only canonical frames, and none above a block of another branch', async () => {
   const feed = new Feed()
   await feed.begin()
   const one = feed.chain.next()
@@ -117,7 +117,7 @@ test('only the canonical chain counts, and from another branch nothing leads to 
   assert.equal((await feed.above(feed.base))[1]?.block.hash, two.block.header.hash)
 })
 
-test('of settled blocks the places are kept, those that can be reorganised follow', async () => {
+test('FeedIndex returns the positions of finalized blocks, followed by those that can still reorg', async () => {
   const feed = new Feed()
   await feed.begin()
   const frames: Frame[] = []
@@ -136,7 +136,7 @@ test('of settled blocks the places are kept, those that can be reorganised follo
   assert.deepEqual(numbers(await feed.above(refOf((frames[1_290] as Frame).block.header), 2)), [1_292, 1_293])
 })
 
-test('a chain of 200,000 blocks that is settled in one step, as an imported one is, is found whole', () => {
+test('FeedIndex handles 200,000 blocks that are finalized in one step, as in an import', () => {
   const index = new FeedIndex()
   const ref = (number: number) => ({ number, hash: hash(number) })
   const base = ref(0)

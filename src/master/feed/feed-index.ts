@@ -1,13 +1,14 @@
 /**
- * Knows the feed position of each canonical block's frame. So a master can read any block from the feed without reading all of it again.
- * Blocks that can still be reorganised are kept by hash. For settled blocks only the position is kept, in eight bytes each.
+ * Maps each canonical block to the feed position of its frame, so that a master can read any block without
+ * scanning the feed. Blocks that can still reorg are indexed by hash. For finalized ("settled") blocks only
+ * the position is kept, at eight bytes each.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'
 import type { FeedRecord } from '#feed/records/records.ts'
 
-/** Settled blocks are moved in batches, because each move walks all unsettled blocks. */
+/** Finalized blocks are compacted in batches, because each compaction walks all unfinalized blocks. */
 const SETTLED_TOGETHER = 512
 /** Finalized blocks whose feed position is indexed. Older ones are fetched from the client. */
 const INDEXED_BLOCKS_MAX = 1_048_576
@@ -24,7 +25,7 @@ export interface Heads {
   readonly finalized: BlockRef
 }
 
-/** The index as plain data, with only the newest of the settled blocks. */
+/** The index as plain data, with only the newest finalized blocks. */
 export interface FeedIndexState {
   readonly begins: readonly (readonly [string, number])[]
   readonly near: readonly Near[]
@@ -45,7 +46,7 @@ export class FeedIndex {
   #settledTo = 0
   #disputed: readonly number[] = []
 
-  /** @param state that of an earlier index; undefined at the beginning of a feed */
+  /** @param state a saved index, or undefined at the start of a feed */
   constructor(state?: FeedIndexState) {
     if (state === undefined) return
     for (const [producer, position] of state.begins) this.#begins.set(producer, position)
@@ -57,7 +58,7 @@ export class FeedIndex {
     this.#disputed = state.disputed ?? []
   }
 
-  /** @param settledMax settled blocks whose places are given */
+  /** Returns the index as plain data, with the positions of at most `settledMax` finalized blocks. */
   state(settledMax: number): FeedIndexState {
     return {
       begins: [...this.#begins],
@@ -69,7 +70,11 @@ export class FeedIndex {
     }
   }
 
-  /** @param settledNumber up to here nothing is reorganised any more */
+  /**
+   * Updates the index with a record and its fork choice effects.
+   *
+   * @param settledNumber blocks up to this number can no longer reorg
+   */
   take(
     position: number,
     record: FeedRecord,
@@ -92,7 +97,7 @@ export class FeedIndex {
       if (effect.kind !== 'frameWhole') continue
       const { block, parent } = effect.frame
       const begins = this.#begins.get(effect.frame.producer)
-      assert(begins !== undefined, 'a whole frame began before')
+      assert(begins !== undefined, 'a complete frame has a first part')
       this.#near.set(block.hash, { block, parent, position: begins })
     }
     this.#head = heads.head
@@ -100,27 +105,31 @@ export class FeedIndex {
   }
 
   /**
-   * The canonical block at this number, if it can still be reorganised; undefined below that and above the
-   * head.
+   * Returns the canonical hash at `number` while that block can still reorg. Returns undefined below that
+   * range and above the head.
    */
   hashAt(number: number): BlockHash | undefined {
     if (this.#base !== undefined && number === this.#base.number) return this.#base.hash
     return number <= this.#settledTo ? undefined : this.#walk(number).at(-1)?.block.hash
   }
 
-  /** Where the two frames of the newest dispute begin, as far as they are on the feed. The one that counts is first. */
+  /**
+   * Returns the positions of the two frames of the latest dispute, if they are on the feed. The accepted
+   * frame comes first.
+   */
   disputed(): readonly number[] {
     return this.#disputed
   }
 
-  /** Up to here only positions are known. */
+  /** Returns the number up to which the index has only positions, not hashes. */
   settledTo(): number {
     return this.#settledTo
   }
 
   /**
-   * The positions of up to `count` canonical frames above `from`, oldest first. Empty unless `from` is known
-   * to be below the head on that chain. The caller must check that the first frame's parent is `from`.
+   * Returns the positions of up to `count` canonical frames above `from`, oldest first. The list is empty
+   * unless `from` is known to be below the head on that chain. The caller must check that the first frame's
+   * parent is `from`.
    */
   above(from: BlockRef, count: number): readonly number[] {
     if (this.#base === undefined || from.number >= (this.#head?.number ?? 0)) return []
@@ -133,7 +142,7 @@ export class FeedIndex {
     return [...far, ...near.map(({ position }) => position)].slice(0, count)
   }
 
-  /** From the head down to block `number`, newest first; nothing if the chain is not whole down to there. */
+  /** Returns the blocks from the head down to `number`, newest first, or none if any of them is missing. */
   #walk(number: number): Near[] {
     const blocks: Near[] = []
     for (let hash = this.#head?.hash; hash !== undefined; ) {
@@ -157,7 +166,7 @@ export class FeedIndex {
     const blocks = this.#walk(this.#settledTo + 1)
       .reverse()
       .filter(({ block }) => block.number <= to)
-    // No `push(...blocks)`: an imported chain settles more blocks in one step than a call can have arguments.
+    // Not `push(...blocks)`: an import can finalize more blocks in one step than a call can take arguments.
     this.#settled = [...this.#settled, ...blocks.map(({ position }) => position)].slice(-INDEXED_BLOCKS_MAX)
     this.#settledTo = blocks.at(-1)?.block.number ?? this.#settledTo
     for (const [hash, { block }] of this.#near) if (block.number <= this.#settledTo) this.#near.delete(hash)

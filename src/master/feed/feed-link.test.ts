@@ -28,14 +28,14 @@ function link(log: ReturnType<typeof createMemoryRecordLog>, taken: number[] = [
   )
 }
 
-test('a master does not begin on a feed whose beginning is gone: it would found another cluster there', async () => {
+test('openFeedLink rejects a feed whose first record is gone, instead of founding a new cluster on it', async () => {
   const log = createMemoryRecordLog()
   await log.append([utf8('generation'), utf8('frame')])
   await log.trim(1)
   await assert.rejects(link(log), { code: 'feed/too-old' })
 })
 
-test('what was dropped while the line was lost is not passed over', async () => {
+test('FeedLink does not skip records that were dropped while it was disconnected', async () => {
   const log = createMemoryRecordLog()
   await log.append([utf8('a')])
   const taken: number[] = []
@@ -46,7 +46,7 @@ test('what was dropped while the line was lost is not passed over', async () => 
   assert.deepEqual(taken, [0])
 })
 
-test('while the feed is opened again nothing is appended: what others wrote meanwhile is not read yet', async () => {
+test('FeedLink rejects appends while reconnecting, until it has read the newer records', async () => {
   const feed = createMemoryRecordLog()
   await feed.append([utf8('a')])
   const reading = Promise.withResolvers<void>()
@@ -80,7 +80,7 @@ test('while the feed is opened again nothing is appended: what others wrote mean
   assert.equal(await opened.append([utf8('c')]), 2)
 })
 
-test('a master appends nothing to a feed that has lost its newest records, and ends when others stand in their place', async () => {
+test('FeedLink does not append to a truncated feed, and fails if other records reuse the lost positions', async () => {
   const [whole, restored] = [createMemoryRecordLog(), createMemoryRecordLog()]
   await whole.append([utf8('a'), utf8('b')])
   await restored.append([utf8('a')])

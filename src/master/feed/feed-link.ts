@@ -1,7 +1,10 @@
 /**
- * The master's connection to the feed. It reads the log to its end before the first append, and then follows it. The connection may be lost at
- * any time. Then the log is opened again and read to its end before the next append. So the master learns whether an append of unknown outcome
- * has reached the feed. It also reads its last record again, because a feed that has lost records gives their positions to other ones.
+ * The master's connection to the feed. It reads the log to its end before the first append, and then tails
+ * it.
+ *
+ * After a lost connection it reopens the log and again reads to the end before the next append, which reveals
+ * whether an append with an unknown outcome reached the feed. It also re-reads the last record that it saw,
+ * because a feed that has lost records reuses their positions.
  */
 import { assert } from '#lib/assert.ts'
 import { equalBytes } from '#lib/bytes.ts'
@@ -18,26 +21,38 @@ const REOPEN_MS_MIN = 100
 const REOPEN_MS_MAX = 5_000
 
 export interface FeedLink {
-  /** Identity of the log that was opened first; every later one must have it. */
+  /** Identity of the log that was opened first. Every reopened log must have the same one. */
   readonly identity: string
-  /** One after another; gives the last position. On failure the outcome is unknown until `recover`.
-   *  @throws Fault feed/lost while it is opened again, and whatever the log throws */
+  /**
+   * Appends records in order and returns the last position. After a failure the outcome is unknown until
+   * `recover`.
+   *
+   * @throws Fault feed/lost while reconnecting, and the errors of the record log
+   */
   append(records: readonly Uint8Array[]): Promise<number>
-  /** Every record below has been taken. */
+  /** Returns the next position to read. All earlier records have been delivered. */
   position(): number
-  /** The time at which the current connection had read to the feed's end. */
+  /** Returns the time at which the current connection caught up with the end of the feed. */
   openSinceMs(): number
-  /** Everything that is on the feed now has been taken when this resolves. @throws like `append` */
+  /**
+   * Resolves once every record that is on the feed now has been delivered.
+   *
+   * @throws the same errors as `append`
+   */
   readToEnd(): Promise<void>
   /**
-   * Like the log's `read`: records from `from` on, whether they were taken or not.
-   * @throws whatever the log throws
+   * Reads records starting at `from`, whether or not they were already delivered.
+   *
+   * @throws the errors of the record log
    */
   read(from: number, options: { readonly maxBytes: number }): Promise<readonly LogRecord[]>
-  /** Opens again with backoff and reads to the end; for ever until it works.
-   *  @throws Fault feed/replaced, feed/too-old, what `take` throws, and the signal's reason */
+  /**
+   * Reconnects and reads to the end, retrying forever with backoff.
+   *
+   * @throws Fault feed/replaced, feed/too-old, the errors of `onRecord`, and the signal's reason
+   */
   recover(signal: AbortSignal): Promise<void>
-  /** Takes records as they come, recovering by itself, until the signal is aborted. */
+  /** Delivers new records until the signal is aborted, reconnecting as needed. */
   follow(signal: AbortSignal): Promise<void>
   close(): Promise<void>
 }
@@ -57,10 +72,11 @@ export type WhereFrom = (log: RecordLog, identity: string) => Promise<number>
 const fromTheFirst: WhereFrom = () => Promise.resolve(0)
 
 /**
- * Opens and reads to the end, trying until it works. `take` is given every record once, in order, from the
- * chosen position on.
- * @throws Fault feed/too-old if the feed no longer has its first record, what `take` throws, and the signal's
- * reason
+ * Opens the feed and reads it to the end, retrying until that succeeds. `onRecord` receives each record once
+ * and in order, from the chosen start position.
+ *
+ * @throws Fault feed/too-old if the feed has dropped the record at that position, the errors of `onRecord`,
+ *   and the signal's reason
  */
 export async function openFeedLink(
   take: (record: LogRecord) => void,
@@ -75,7 +91,7 @@ export async function openFeedLink(
   let openSinceMs = 0
   let recovering: Promise<void> | undefined
 
-  /** Two readers may overlap after a recovery: each record counts once. */
+  /** Delivers records, skipping duplicates: two readers may overlap after a recovery. */
   const takeNew = (records: readonly LogRecord[]): void => {
     for (const record of records) {
       if (record.position < next) continue
@@ -93,14 +109,14 @@ export async function openFeedLink(
     if (bounds.first > next)
       throw new Fault(
         'feed/too-old',
-        `the feed begins at position ${bounds.first}, and a master needs it from ${next} on: what it says of the cluster is gone. Copy the folder of a master that is well, or start it with --snapshots`,
+        `the feed starts at position ${bounds.first}, but this master needs it from ${next}, so the cluster's history is lost: copy the data directory of a healthy master, or start with --snapshots`,
         { from: next, first: bounds.first },
       )
     while (next < bounds.next) takeNew(await log().read(next, { maxBytes: READ_BYTES_MAX }))
   }
   const discard = async (unused: RecordLog | undefined): Promise<void> => {
     await unused?.close().catch((thrown: unknown) => {
-      parts.log.debug('a lost feed did not close', { reason: messageOf(thrown) })
+      parts.log.debug('cannot close lost feed connection', { reason: messageOf(thrown) })
     })
   }
   const reopen = async (signal: AbortSignal): Promise<void> => {
@@ -114,7 +130,7 @@ export async function openFeedLink(
     if (found !== identity)
       throw new Fault(
         'feed/replaced',
-        'another feed stands at the same address: check --feed and --generation. If they are right, start again with an empty data directory',
+        'a different feed is now at this address: check --feed and --generation, and if they are correct, restart with an empty data directory',
         {
           identity,
           found,
@@ -137,7 +153,10 @@ export async function openFeedLink(
       await parts.clock.sleep(pauseMs * (0.75 + parts.random.unit() / 2), signal)
     }
   }
-  /** A host that answers and refuses, for example because its disk is full, also gets a pause. */
+  /**
+   * Waits before reopening, because a host may accept connections but reject appends, for example when its
+   * disk is full.
+   */
   const reopenAgain = async (signal: AbortSignal): Promise<void> => {
     const sinceMs = parts.clock.nowMs() - openSinceMs
     if (sinceMs < REOPEN_MS_MIN) await parts.clock.sleep(REOPEN_MS_MIN - sinceMs, signal)
@@ -152,7 +171,7 @@ export async function openFeedLink(
   }
 
   const refuseWhileRecovering = (): void => {
-    if (recovering !== undefined) throw new Fault('feed/lost', 'the feed is being opened again')
+    if (recovering !== undefined) throw new Fault('feed/lost', 'reconnecting to the feed')
   }
 
   try {
@@ -173,7 +192,8 @@ export async function openFeedLink(
         parts.conditions.set('feed/away', false)
         return positions.at(-1) ?? next
       } catch (thrown) {
-        // A host that refuses still answers, so the condition lasts until an append succeeds.
+        // A host that rejects appends still accepts connections, so the condition lasts until an append
+        // succeeds.
         if (isTransient(thrown)) parts.conditions.set('feed/away', true, { reason: messageOf(thrown) })
         throw thrown
       }
@@ -203,8 +223,9 @@ export async function openFeedLink(
 }
 
 /**
- * A feed that is only shorter gets another try, because a broker that is cut off from the others reports an
- * old end.
+ * Verifies that the feed still has the last record that was read. A feed that is merely shorter causes a
+ * retry, because a partitioned broker reports a stale end.
+ *
  * @throws Fault feed/damaged, feed/replaced
  */
 async function findAgain({ position, bytes }: LogRecord, log: RecordLog): Promise<void> {
@@ -219,14 +240,14 @@ async function findAgain({ position, bytes }: LogRecord, log: RecordLog): Promis
   if (!equalBytes(found.bytes, bytes))
     throw new Fault(
       'feed/replaced',
-      `the feed has lost records: position ${position} holds another one than this master has read. Start the master again`,
+      `the feed has lost records: position ${position} now holds a different record than this master read. Restart the master`,
       { position },
     )
 }
 
 /**
- * Reopening fixes faults of the connection and of the host's disk. It does not fix faults of this master's
- * place on the feed, bad records, or bugs.
+ * Returns whether reconnecting can fix an error. It fixes faults of the connection and of the host's disk,
+ * but not a wrong feed or position, bad records, or bugs.
  */
 export function isTransient(thrown: unknown): boolean {
   const code = faultCode(thrown) ?? ''

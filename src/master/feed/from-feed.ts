@@ -1,7 +1,8 @@
 /**
- * Takes blocks from the feed if the master is far behind. Other masters have proven them, and applying a frame is much cheaper than executing
- * its block. Frames are checked as in a strict replica: digest, parent, all roots that follow from the frame, and with a trie the state root.
- * Only blocks of the cluster's canonical chain are taken, and this master never publishes them.
+ * Catches up a master that is far behind by applying frames from the feed. Other masters have verified them,
+ * and applying a frame is much cheaper than executing its block. Frames are checked as in a strict replica:
+ * the digest, the parent, all roots that follow from the frame, and the state root if the store has a trie.
+ * Only canonical blocks are applied, and this master never publishes them again.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { describeBlock } from '#chain/block/block-ref.ts'
@@ -12,7 +13,7 @@ import type { FeedFrames } from './feed-frames.ts'
 import type { FeedIndex } from './feed-index.ts'
 import type { ExecutorDoor } from '#master/execute/messages.ts'
 
-/** Positions asked of the index at once. */
+/** Positions requested from the index at a time. */
 const STRETCH_BLOCKS = 256
 
 export interface FromFeedParts {
@@ -20,13 +21,13 @@ export interface FromFeedParts {
   readonly frames: FeedFrames
   readonly executor: ExecutorDoor
   readonly log: Logger
-  /** The cluster's finalized block. Blocks from the feed keep no history below it. */
+  /** Returns the cluster's finalized block number. No history is kept below it for blocks from the feed. */
   readonly finalizedNumber: () => number
 }
 
 /**
- * Applies the canonical blocks above `own` as far as their frames are there, up to number `upTo`; gives the
- * new local head. If the feed is lost on the way it stops: the client has the rest.
+ * Applies the canonical blocks above `own` that are on the feed, up to `upTo`, and returns the new local
+ * head. If the feed connection is lost, it stops early and the remaining blocks come from the client.
  */
 export async function takeFromFeed(
   own: BlockRef,
@@ -46,7 +47,7 @@ export async function takeFromFeed(
         const { why } = await executor.ask('apply', frame)
         if (why !== undefined) {
           const facts = { block: describeBlock(frame.block), why }
-          log.error('a frame of the feed failed its checks: the client is asked instead', facts)
+          log.error('invalid frame on the feed; fetching the block from execution client instead', facts)
           return told(start, own, log)
         }
         own = frame.block
@@ -55,7 +56,7 @@ export async function takeFromFeed(
     }
   } catch (thrown) {
     if (signal.aborted || (!isTransient(thrown) && faultCode(thrown) !== 'feed/too-old')) throw thrown
-    log.warn('the feed was lost while blocks were taken from it: the client is asked', {
+    log.warn('lost feed connection during catch-up; fetching blocks from execution client instead', {
       reason: messageOf(thrown),
     })
   }
@@ -63,8 +64,8 @@ export async function takeFromFeed(
 }
 
 /**
- * If a starting master is on another branch than the cluster, it rewinds to the common ancestor. That is
- * possible as far back as it keeps history.
+ * Rewinds a starting master to its common ancestor with the cluster's chain, if it is on another branch. This
+ * works as far back as the master keeps history.
  */
 export async function backToCanonical(
   own: BlockRef,
@@ -81,6 +82,6 @@ export async function backToCanonical(
 
 function told(from: BlockRef, to: BlockRef, log: Logger): BlockRef {
   if (to.number > from.number)
-    log.info('took blocks from the feed', { from: describeBlock(from), to: describeBlock(to) })
+    log.info('applied blocks from the feed', { from: describeBlock(from), to: describeBlock(to) })
   return to
 }

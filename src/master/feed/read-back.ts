@@ -1,9 +1,11 @@
 /**
- * The facts that this master has read back from the feed. They are the generation, its own place and rank,
- * and the whole frames with their deltas. Only this module decides whether a block is published. An
- * acknowledged append, an append of unknown outcome and another master's frame look the same here. It also
- * detects another process with the same id. The fork choice decides which blocks are settled: its machine
- * runs here over every record, as in each replica.
+ * A master's view of the cluster, built only from records that it has read back from the feed: the
+ * generation, its own epoch and rank, and the complete frames with their deltas.
+ *
+ * This module alone decides whether a block is published, so an acknowledged append, an append with an
+ * unknown outcome and another master's frame are all treated alike. It runs fork choice over every record, as
+ * each replica does, to determine which blocks are finalized (docs/fork-choice.md). It also detects a second
+ * process with the same id.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -26,30 +28,30 @@ import { decodeRecord } from '#feed/codec/record.ts'
 import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
 import { FeedIndex, type FeedIndexState, type Heads } from './feed-index.ts'
 
-/** Masters whose clients are remembered. */
+/** Maximum number of masters whose clients are tracked. */
 const CLIENTS_MAX = 64
-/** Settled blocks whose place on the feed is kept for the next run. */
+/** Finalized blocks whose feed position is saved in a checkpoint. */
 const CHECKPOINT_BLOCKS_MAX = 65_536
 
-/** Decisions to report: the newest, and the earlier ones that a status lists with it. */
+/** Head decisions to retain: the newest, and the earlier ones that a status message lists with it. */
 const DECISIONS_KEPT = PASSED_HEADS_MAX + 1
 const DECISIONS: readonly FeedEffect['kind'][] = ['headMoved', 'marksMoved', 'rebased']
 
-/** Maintenance leases as the feed has them now. */
+/** The current maintenance leases according to the feed. */
 export interface LeaseBook {
   open(): readonly OpenLease[]
   standing(): ReturnType<Leases['standing']>
-  /** Why our client may not stall now; undefined if it may. */
+  /** Returns why a lease for `client` would be denied now, or undefined if it would be granted. */
   whyNot(client: string, others: number): string | undefined
-  /** Clients that the head needs: the feed's `--master-quorum`. */
+  /** Returns how many clients the head needs: the feed's `--master-quorum`. */
   needed(): number
 }
 
 /** Everything read so far, as plain data. Resuming from it is the same as reading the feed from the start. */
 export interface ReadBackState {
-  /** The record that founded the feed. */
+  /** The generation record, which founded the feed. */
   readonly generation: Hex
-  /** The newest rebase that counts. */
+  /** The newest accepted rebase record. */
   readonly rebase?: Hex | undefined
   readonly machine: string
   readonly canonical: readonly BlockRef[]
@@ -60,7 +62,7 @@ export interface ReadBackState {
   readonly redo?: Redo | undefined
 }
 
-/** After a fence this master must derive its blocks again, from a number on. */
+/** After a fence, this master must derive its blocks again, starting at `from`. */
 export interface Redo {
   readonly from: number
 }
@@ -68,71 +70,97 @@ export interface Redo {
 export type Base = Pick<Generation, 'base' | 'baseHeader' | 'living'>
 
 export interface ReadBack {
-  /** Undefined before the feed has a generation. */
+  /** Returns the state for a checkpoint, or undefined until the feed has a generation. */
   state(): ReadBackState | undefined
-  /** Call it before the first `take`. It acts as if all records up to that state had been taken. */
+  /** Restores a checkpoint, as if all its records had been applied. Call it before the first `apply`. */
   restore(state: ReadBackState): void
-  /** The newest record that was taken. */
+  /** Returns the last record that was applied. */
   last(): LogRecord | undefined
-  /** @throws Fault master/duplicate-id, master/fenced, and those of decodeRecord */
+  /**
+   * Applies the next record of the feed.
+   *
+   * @throws Fault master/duplicate-id, master/fenced, and the errors of decodeRecord
+   */
   take(record: LogRecord): void
-  /** Takes the next epoch and an incarnation, once the feed has been read to its end. @throws Fault master/fenced */
+  /**
+   * Claims the next epoch of this master's id. Call it once the feed has been read to its end.
+   *
+   * @throws Fault master/fenced
+   */
   begin(): void
-  /** The first generation record and the cluster that it founded. */
+  /** Returns the first generation record and the cluster that it founded. */
   generation(): { readonly cluster: string; readonly body: Generation } | undefined
-  /** The block on which the feed's first frame builds, or the first one after the newest gap. */
+  /** Returns the parent block of the feed's first frame, or of the first frame after the latest gap. */
   base(): Base
   /**
-   * Rises while other masters fill a gap: with each move of the head, and each frame of one that does not serve yet.
-   * The frames of a serving one may wait for this master's vote for ever. Undefined if the feed knows no other master.
+   * Returns a counter that rises while other masters fill a gap, or undefined if there is no other master. It
+   * counts head changes, and frames from masters that are not serving yet. Frames from serving masters do not
+   * count, because they may wait forever for this master's vote.
    */
   progressOfPeers(): number | undefined
-  /** A rebase of this master would count now. */
+  /** Returns whether a rebase from this master would be accepted now. */
   mayRebase(): boolean
   /**
-   * Applies when masters must agree. True if another master has named a new base, and this master's rebase
-   * would be a vote.
+   * Returns whether another master has proposed a new base and this master's rebase would count as a vote.
+   * Only applies when masters must agree.
    */
   isBaseWanted(): boolean
-  /** The new base that this master has named, while it lacks votes. */
+  /** Returns the base that this master has proposed, while it still lacks votes. */
   proposedBase(): BlockHash | undefined
-  /** Those of all masters. */
+  /** Returns the bases that any master has proposed. */
   proposedBases(): readonly BlockHash[]
-  /** Schema of the feed's records; undefined until it has a generation. */
+  /** Returns the feed's record schema, or undefined until it has a generation. */
   schema(): number | undefined
-  /** A record of ours in the feed's schema, with the next sequence; `cluster` only for the generation record. */
+  /**
+   * Wraps `body` in a record from this master, with the feed's schema and the next sequence number. Pass
+   * `cluster` only for the generation record.
+   */
   envelope(body: RecordBody, cluster?: string): FeedRecord
-  /** After a failed append: the next sequence follows the last of ours that is on the feed. */
+  /** Resets the sequence number after a failed append, to follow this master's last record on the feed. */
   resumeSequence(): void
-  /** Our place among the masters that publish, 0 first; undefined while no record of ours is on the feed. */
+  /**
+   * Returns this master's publishing rank, where 0 publishes first. Undefined until the feed has a record
+   * from it.
+   */
   rank(): number | undefined
-  /** The master that publishes first. */
+  /** Returns the master that publishes first. */
   first(): string | undefined
-  /** What the cluster's fork choice says; undefined until the feed has a generation. */
+  /** Returns the heads according to fork choice, or undefined until the feed has a generation. */
   heads(): FeedHeads | undefined
-  /** The remembered part of the cluster's chain, ascending, the head last. All of it is whole on the feed: void blocks are left out. */
+  /**
+   * Returns the retained part of the canonical chain in ascending order. Voided blocks are omitted, so each
+   * block has a complete frame on the feed.
+   */
   canonical(): readonly BlockRef[]
+  /** Returns the number of the start block, or undefined if the feed starts at genesis. */
   livingFrom(): number | undefined
   trust(): Pick<FeedMachine, 'agree' | 'dispute' | 'voidFrom' | 'revision' | 'isFenced' | 'whyNotFence'>
-  /** It is kept in checkpoints until `redone` is called with it, because the store may hold void frames until then. */
+  /**
+   * Returns the blocks to derive again after a fence, if any. Checkpoints keep this until it is passed to
+   * `completeRedo`, because the store may hold voided frames until then.
+   */
   redo(): Redo | undefined
   redone(done: Redo): void
-  /** The newest decisions with their positions, in order. Empty after a restart, until the next one. */
+  /**
+   * Returns the newest head decisions with their feed positions, in order. Empty after a restart, until the
+   * next decision.
+   */
   decided(): readonly (Heads & { readonly position: number })[]
-  /** Where the frames of the cluster's chain stand. */
+  /** The feed positions of the canonical frames. */
   readonly index: FeedIndex
-  /** The block with this delta is not whole on the feed, and would still count if it were. */
+  /** Returns whether the feed lacks a complete frame of this block and delta, and would still accept one. */
   needs(block: BlockRef, deltaHash: Hex): boolean
   hasWhole(hash: BlockHash): boolean
-  /** Up to here every canonical block is whole. */
+  /** Returns the number up to which every canonical block has a complete frame. */
   settledNumber(): number
   readonly leases: LeaseBook
-  /** Of each master: its client, and where others reach it, as its newest beat says. */
+  /** Returns each master's client and its enode, from that master's latest heartbeat. */
   clients(): ReadonlyMap<string, Beat['client']>
 }
 
 /**
- * `onAlarm` gets the alarms of the cluster's fork choice, and `onLease` the changes of maintenance leases.
+ * Creates an empty view of the feed for the master `id`. `onAlarm` receives fork choice alarms, and `onLease`
+ * receives changes to maintenance leases.
  */
 export function createReadBack(
   id: string,
@@ -163,7 +191,7 @@ export function createReadBack(
   const isOurs = (record: FeedRecord): boolean =>
     record.producer === id && record.epoch === epoch && record.incarnation === incarnation
 
-  /** The master that was heard last is last; past the limit the first is forgotten. */
+  /** Records a master's client. Above the limit, the master with the oldest heartbeat is evicted. */
   const keep = (master: string, client: Beat['client']): void => {
     clients.delete(master)
     clients.set(master, client)
@@ -184,7 +212,7 @@ export function createReadBack(
         redo,
       },
     restore(state) {
-      assert(newest === undefined, 'what was read before is restored before anything is read')
+      assert(newest === undefined, 'a checkpoint is restored before any record is applied')
       const bytes = fromHex(state.generation)
       const { cluster, body } = decodeRecord(bytes)
       assert(body.kind === 'generation', 'a feed is founded by its generation')
@@ -231,7 +259,7 @@ export function createReadBack(
       if (record.producer === id && epoch !== undefined && record.epoch >= epoch && !isOurs(record))
         throw new Fault(
           'master/duplicate-id',
-          `another master runs as ${id}: give each its own --id. This one ends, the other goes on`,
+          `another master is running with the id ${id}, so this one is exiting: give each master its own --id`,
           { id, epoch: record.epoch, incarnation: String(record.incarnation) },
         )
       const heads = machine.heads()
@@ -241,7 +269,7 @@ export function createReadBack(
       if (record.body.kind === 'beat') keep(record.producer, record.body.client)
     },
     begin() {
-      assert(epoch === undefined, 'a life has one epoch')
+      assert(epoch === undefined, 'a process claims only one epoch')
       if (machine.isFenced(id)) throw fenced(id)
       epoch = (frames.life(id)?.epoch ?? 0) + 1
     },
@@ -299,13 +327,13 @@ export function createReadBack(
 function fenced(id: string): Fault {
   return new Fault(
     'master/fenced',
-    `an operator has fenced the master ${id}: mend its client, then start it with another --id and an empty --datadir folder`,
+    `an operator has fenced the master ${id}: repair its execution client, then start it with a new --id and an empty --datadir directory`,
     { id },
   )
 }
 
 function rebaseIn(bytes: Uint8Array): { readonly body: Rebase; readonly bytes: Uint8Array } {
   const { body } = decodeRecord(bytes)
-  assert(body.kind === 'rebase', 'a kept rebase is one')
+  assert(body.kind === 'rebase', 'a saved rebase record has the kind rebase')
   return { body, bytes }
 }

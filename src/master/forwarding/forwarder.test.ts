@@ -36,7 +36,7 @@ function forwarderTo(ask: Ask, state: ClientState = 'there', askApart?: AskApart
 const echo: Ask = async (method, params) => ({ result: [method, ...params] })
 const call = (method: string, params: unknown = []) => ({ jsonrpc: '2.0', id: 1, method, params })
 
-test('a method that the table lets through reaches the client, and no other does', async () => {
+test('the forwarder passes only methods that the method table marks as forwarded', async () => {
   const { result } = await forwarderTo(echo)(call('eth_getBalance', ['0x1', 'pending']))
   assert.deepEqual(result, ['eth_getBalance', '0x1', 'pending'])
   const nothing = forwarderTo(() => assert.fail('it was passed on'))
@@ -46,7 +46,7 @@ test('a method that the table lets through reaches the client, and no other does
     assert.equal((await nothing(text)).error?.code, -32600)
 })
 
-test('a client that is away gives an answer that is worth a retry; its own errors come in geth words', async () => {
+test("the forwarder returns a retryable error if the client is unreachable, and translates client errors to geth's", async () => {
   const away = forwarderTo(async () => {
     throw new Fault('master/client-lost', 'away')
   })
@@ -61,14 +61,14 @@ test('a client that is away gives an answer that is worth a retry; its own error
   })
 })
 
-test('while its client is maintained, silent or away, a call is refused at once and reaches no client', async () => {
+test('the forwarder fails fast while the client is under maintenance, unresponsive or unreachable', async () => {
   for (const state of ['maintained', 'silent', 'away'] as const) {
     const { kind, error } = await forwarderTo(() => assert.fail('it was passed on'), state)(call('eth_call'))
     assert.deepEqual([kind, error?.code], ['retry', -32005])
   }
 })
 
-test('parameters that are null are none, and those that are no list are refused as geth does it', async () => {
+test('the forwarder treats null params as empty and rejects non-array params as geth does', async () => {
   assert.deepEqual((await forwarderTo(echo)(call('txpool_content', null))).result, ['txpool_content'])
   for (const params of [5, {}, 'a'])
     assert.deepEqual((await forwarderTo(echo)(call('txpool_content', params))).error, {
@@ -77,7 +77,7 @@ test('parameters that are null are none, and those that are no list are refused 
     })
 })
 
-test('calls over the limit are refused, and taken again when others have ended', async () => {
+test('the forwarder rejects calls over the limit and admits them again when others complete', async () => {
   const gate = Promise.withResolvers<void>()
   const ask = forwarderTo(() => gate.promise.then(() => ({ result: 1 })))
   const running = Array.from({ length: masterLimits.forwardRequestsMax.value }, (_, user) =>
@@ -89,10 +89,10 @@ test('calls over the limit are refused, and taken again when others have ended',
   assert.equal((await ask(call('eth_call'))).result, 1)
 })
 
-test('a call that names blocks by number is answered only while the client has the served head', async () => {
+test('the forwarder serves a call by block number only while the client has the served head', async () => {
   const at = { number: '0x5', hash: '0xaa' }
   const asked = { ...call('eth_getLogs', [{ fromBlock: '0x1' }]), at }
-  /** Has these hashes at block 5, one after the other. */
+  /** Creates a client that returns these hashes for block 5, one per call. */
   const clientWith = (...hashes: (string | null)[]) =>
     forwarderTo(async (method) => {
       if (method === 'eth_getLogs') return { result: [] }
@@ -105,7 +105,7 @@ test('a call that names blocks by number is answered only while the client has t
   assert.equal((await clientWith('0xaa', '0xbb')(asked)).kind, 'retry')
 })
 
-test("a replica without the state gets it from the client, at a block's hash", async () => {
+test('the forwarder fetches missing state for a replica at a block hash', async () => {
   const forward = forwarderTo(echo)
   const block = { blockHash: `0x${'ab'.repeat(32)}`, requireCanonical: true }
   const methods =
@@ -116,7 +116,7 @@ test("a replica without the state gets it from the client, at a block's hash", a
     assert.deepEqual((await forward(call(`eth_${method}`, [block]))).result, [`eth_${method}`, block])
 })
 
-test("slow calls of users leave places for the master's own", async () => {
+test("slow forwarded calls leave capacity for the master's own calls", async () => {
   const clock = createVirtualClock()
   const sent: string[] = []
   const calls = createCalls(10_000, clock, async (text) => void sent.push(text))
@@ -128,14 +128,14 @@ test("slow calls of users leave places for the master's own", async () => {
   assert.match(sent.at(-1) ?? '', /eth_getBlockByHash/)
 })
 
-test('a cancelled transaction still reaches the client, and a cancelled read does not', async () => {
+test('the forwarder still sends a cancelled transaction, but not a cancelled read', async () => {
   const forward = forwarderTo(echo)
   const sent = await forward(call('eth_sendRawTransaction', ['0x']), AbortSignal.abort())
   assert.deepEqual(sent.result, ['eth_sendRawTransaction', '0x'])
   assert.equal((await forward(call('eth_call'), AbortSignal.abort())).kind, 'retry')
 })
 
-test("one user's slow reads keep out no other user, and those of many users no transaction", async () => {
+test("one caller's slow reads do not starve other callers, and reads do not starve transactions", async () => {
   const reached: string[] = []
   const clock = createVirtualClock()
   const forward = forwarderTo((method) => {
@@ -153,12 +153,12 @@ test("one user's slow reads keep out no other user, and those of many users no t
   assert(await reaches('eth_sendRawTransaction'))
 })
 
-test('a search of logs has its own connection, which closes when it is answered, cancelled or too slow', async () => {
+test('a log range query uses its own connection, which closes on response, cancellation or timeout', async () => {
   const clock = createVirtualClock()
   let open = 0
   const connect = () => {
     const lost = Promise.withResolvers<never>()
-    lost.promise.catch(() => {}) // a call that was answered does not wait for it
+    lost.promise.catch(() => {}) // a completed call does not await it
     const run: ExecutionClient['run'] = async (onNews, signal) => {
       open++
       onNews()

@@ -1,7 +1,10 @@
 /**
- * Passes a gateway's call to the execution client. The client itself is unprotected, so the forwarder accepts only the methods that the table of
- * methods allows, and limits the number of calls. It translates the errors of every client into geth's. A call that names blocks by number
- * alone comes with the served head (`at`). The client must have that block on its chain before and after the call, or another one is asked.
+ * Forwards JSON-RPC calls from gateways to the execution client. The client has no protection of its own, so
+ * the forwarder accepts only methods that the method table allows, and limits concurrency. Errors are
+ * translated into geth's.
+ *
+ * A call that selects blocks only by number carries the served head (`at`). That block must be canonical on
+ * the client before and after the call, or the gateway retries on another master.
  */
 import { fromUtf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -21,7 +24,7 @@ import type { MasterMetrics } from '#master/metrics.ts'
 import { Lane } from './lane.ts'
 
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
-/** Replicas need these to trace blocks. Gateways do not pass them on for users. */
+/** Methods that replicas need to trace blocks. Gateways do not forward them for callers. */
 const FOR_REPLICAS = ['debug_executionWitness', 'eth_capabilities']
 /**
  * Methods whose response a caller can make arbitrarily large. They get a dedicated connection, because an
@@ -54,7 +57,7 @@ export function createForwarder(parts: {
     if (methodOf(method)?.forwarded !== true && !FOR_REPLICAS.includes(method))
       return failure(methodNotFound(method))
     const list = params ?? []
-    // In geth's words: other clients refuse it in words of their own.
+    // Use geth's message, because other clients word this error differently.
     if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
     const state = clientState()
     if (state !== 'there') return retryLater(`the execution client is ${state}`)
@@ -65,7 +68,7 @@ export function createForwarder(parts: {
     await lane.enter(work.client)
     await places.enter()
     try {
-      // A transaction still goes to this client when another master has answered first.
+      // A transaction is still sent to this client if another master has responded first.
       if (work.signal.aborted && !isTransaction) return retryLater('the call was cancelled')
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       const isDedicated = askApart !== undefined && UNBOUNDED_RESPONSE.test(method)
@@ -79,7 +82,7 @@ export function createForwarder(parts: {
     } catch (thrown) {
       if (faultCode(thrown) === undefined) throw thrown
       if (faultCode(thrown) === 'net/response-too-large') return failure(TOO_LARGE)
-      return retryLater(messageOf(thrown)) // the client is away or slow
+      return retryLater(messageOf(thrown)) // the client is unreachable or slow
     } finally {
       places.leave()
       lane.leave(work.client)
@@ -88,7 +91,7 @@ export function createForwarder(parts: {
 }
 
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
-const OTHER_CHAIN = 'the execution client does not have the served head on its chain'
+const OTHER_CHAIN = "the served head is not on the execution client's canonical chain"
 
 /** On a dedicated connection, an oversized response can only belong to the one call. */
 function rejectIfTooLarge(thrown: unknown): never {
@@ -106,7 +109,7 @@ function parse(body: Uint8Array): Call | undefined {
     const value: unknown = JSON.parse(fromUtf8(body))
     return typeof value === 'object' && value !== null ? value : undefined
   } catch {
-    return undefined // answered as an invalid request
+    return undefined // reported as an invalid request
   }
 }
 
@@ -118,7 +121,7 @@ function failure(error: RpcError): Answer {
   return answer('answered', errorResponse(error))
 }
 
-/** The gateway asks another master. */
+/** Builds a response that makes the gateway retry on another master. */
 function retryLater(message: string): Answer {
   return answer('retry', errorResponse({ code: -32005, message }))
 }

@@ -1,4 +1,7 @@
-/** Gives the peer address of this master's client to a replica that copies the state. */
+/**
+ * Serves the enode of this master's execution client to a replica that runs state sync, and adds that replica
+ * as a trusted peer on request.
+ */
 import { jsonObject } from '#chain/codec/json-fields.ts'
 import type { Exchange } from '#net/exchange.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -13,7 +16,7 @@ export function introduceClient(client: Pick<ExecutionClient, 'ask'>, log: Logge
     if ('result' in outcome) return outcome.result
     throw new Fault(
       'master/client-error',
-      `the execution client refuses ${method} (${outcome.error.message}): give the master the client's socket, or give the replica --state-sync-enode enode://…`,
+      `the execution client rejected ${method} (${outcome.error.message}): connect the master over IPC, or start the replica with --state-sync-enode enode://…`,
     )
   }
   return answeringState({
@@ -21,9 +24,12 @@ export function introduceClient(client: Pick<ExecutionClient, 'ask'>, log: Logge
     async admit({ id }) {
       const enode = `enode://${toHex(id).slice(2)}`
       await call('admin_addTrustedPeer', enode)
-      log.info('the client has no room for a peer: it trusts the copying replica until its next start', {
-        enode,
-      })
+      log.info(
+        'execution client has no free peer slot; added the syncing replica as a trusted peer until the client restarts',
+        {
+          enode,
+        },
+      )
       return {}
     },
   })

@@ -1,6 +1,7 @@
 /**
- * Admits one kind of forwarded calls, reads or transactions. A lane never holds all places of users at the execution client,
- * so slow reads cannot keep out a transaction. Each user has a share of the lane's places, and waiting users take turns.
+ * Fair concurrency limiter for one class of forwarded calls: reads or transactions. One class never holds all
+ * the permits for forwarded calls, so slow reads cannot starve a transaction. Each caller gets a share of the
+ * permits, and queued callers are served round-robin.
  */
 import { ClientQueue } from '#lib/fairness/client-queue.ts'
 import { type ClientKey, Room } from '#lib/fairness/room.ts'

@@ -1,6 +1,7 @@
 /**
- * The master's end of the link to gateways. It opens when the master has joined its feed, because the greeting names the cluster. It tells
- * the state of the master and its client, and passes forwarded calls to the client.
+ * The master's end of the link to gateways. It reports the status of the master and its execution client, and
+ * forwards calls to the client. It starts listening only after the master has joined its feed, because the
+ * handshake includes the cluster id.
  */
 import { refuseOpen } from '#net/listen.ts'
 import { openLinkPort } from '#link/server.ts'
@@ -40,7 +41,11 @@ export interface MasterLinkParts {
   readonly pending?: PendingSource | undefined
 }
 
-/** @throws Fault door/open if it would listen beyond this machine without a secret */
+/**
+ * Spawns a task in `scope` that listens for gateways once the master has joined its feed.
+ *
+ * @throws Fault door/open if it would listen on a non-local address without a secret
+ */
 export function startMasterLink(options: MasterLinkOptions, parts: MasterLinkParts, scope: Scope): void {
   refuseOpen(options.link, options.secret)
   const { standing, client } = parts
@@ -86,6 +91,6 @@ export function startMasterLink(options: MasterLinkOptions, parts: MasterLinkPar
       },
     )
     scope.defer(() => port.close())
-    parts.log.info('gateways can link', { link: port.address })
+    parts.log.info('listening for gateways', { link: port.address })
   })
 }

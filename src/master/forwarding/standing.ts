@@ -1,4 +1,7 @@
-/** The facts about a master that its link tells: the head that it judges from the feed, its client's head, and leases over its client. */
+/**
+ * Tracks the status that a master reports over its link: the heads that fork choice decided, its execution
+ * client's head, and whether that client is under maintenance.
+ */
 import type { ConditionCode } from '#telemetry/condition-table.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import type { LinkHead } from '#link/codec/head.ts'
@@ -8,23 +11,23 @@ import type { ReadBack } from '#master/feed/read-back.ts'
 export interface OwnFacts {
   /** Resolves once this master has joined its feed. */
   readonly joined: Promise<StoreIdentity>
-  /** Undefined before that. */
+  /** Returns the current status, or undefined until the master has joined its feed. */
   now(): Facts | undefined
-  /** Calls back after each change, until the returned function is called. */
+  /** Subscribes to status changes and returns a function that unsubscribes. */
   onChange(changed: () => void): () => void
 }
 
 export interface Facts {
   readonly isDraining: boolean
   readonly applied: number
-  /** The newest heads that the feed decided, in order. */
+  /** The newest heads that fork choice decided, in order. */
   readonly decided: readonly LinkHead[]
   readonly clientNumber: number
-  /** Blocks of the client below the highest decided head. */
+  /** How many blocks the client is behind the highest decided head. */
   readonly behind: number
-  /** The client may stall: a master beside it holds a lease, or has asked for one. */
+  /** True if the client may stall, because one of its masters holds or has requested a maintenance lease. */
   readonly isMaintained: boolean
-  /** The client changes its state without a block. */
+  /** True if the client is a dev node, which can change its state without a block. */
   readonly isForDevelopment: boolean
   /** The master that publishes first. */
   readonly leader: string | undefined

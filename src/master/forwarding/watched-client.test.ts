@@ -4,7 +4,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { watchClient } from './watched-client.ts'
 
-test('a client is silent when a call has waited a second without any answer, until it answers again', async () => {
+test('watchClient reports a client as silent after a second without any response, until it responds again', async () => {
   const clock = createVirtualClock()
   const waiting: PromiseWithResolvers<{ result: unknown }>[] = []
   const execution: ExecutionClient = {
@@ -25,15 +25,15 @@ test('a client is silent when a call has waited a second without any answer, unt
   assert.equal(client.isSilent(), true)
   waiting[0]?.reject(new Error('too late'))
   await assert.rejects(first)
-  assert.equal(client.isSilent(), true, 'the end of a call is no answer')
+  assert.equal(client.isSilent(), true, 'a timeout does not count as a response')
   await client.call('eth_chainId', [])
   assert.equal(client.isSilent(), false)
   await clock.advance(5_000)
   assert.equal(client.isSilent(), false, 'nothing waits')
 })
 
-test('a watched client says why its connection was lost', () => {
-  const nothing = { ask: async () => ({ result: 1 }), call: async () => 1, run: async () => {} }
+test('watchClient passes on the disconnect reason', () => {
+  const nothing = { request: async () => ({ result: 1 }), call: async () => 1, run: async () => {} }
   const execution: ExecutionClient = { ...nothing, connected: () => false, whyLost: () => 'no such file' }
   assert.equal(watchClient(execution, createVirtualClock()).whyLost?.(), 'no such file')
 })

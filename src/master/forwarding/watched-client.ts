@@ -1,4 +1,7 @@
-/** Notices that an execution client answers no call at all. The connection to a client that hangs may stay open for long. */
+/**
+ * Detects an unresponsive execution client. The connection to a hung client can stay open for a long time, so
+ * its state alone is not enough.
+ */
 import type { Clock } from '#io/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { masterLimits } from '#master/limits.ts'
@@ -6,13 +9,14 @@ import { masterLimits } from '#master/limits.ts'
 const SILENT_MS = masterLimits.clientStallTimeoutMs.value
 
 export interface WatchedClient extends ExecutionClient {
-  /** A call has waited for longer than the limit, and no answer has come since. */
+  /** Returns whether a call has waited longer than the limit with no response to any call since. */
   isSilent(): boolean
 }
 
+/** Wraps an execution client and adds `isSilent`, which reports that it has stopped responding to calls. */
 export function watchClient(client: ExecutionClient, clock: Clock): WatchedClient {
   let waiting = 0
-  /** The time since which an answer is due. Only an answer ends the silence, not a timeout. */
+  /** Since when a response has been outstanding. Only a response resets this; a timeout does not. */
   let sinceMs: number | undefined
 
   const watched = async <T>(call: () => Promise<T>): Promise<T> => {

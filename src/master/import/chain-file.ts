@@ -1,6 +1,6 @@
 /**
- * Reads a chain file: blocks as RLP, one after another, as execution clients export them. The file may contain the genesis. It is read in
- * pieces, so a file of any size takes little memory.
+ * Streaming reader for chain files: concatenated RLP-encoded blocks, as execution clients export them,
+ * optionally including the genesis block. Memory use does not depend on the file size.
  */
 import { blockFromRlp, type SenderlessBlock } from '#chain/block/block-rlp.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -9,28 +9,32 @@ import { decodeRlp, decodeRlpAt, encodeRlp } from '#chain/codec/rlp.ts'
 import { concatBytes } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 
-/** What is read of a file. */
+/** The file operations that the reader needs. */
 export interface ReadableFile {
   size(): Promise<number>
-  /** Up to `length` bytes at `offset`; fewer only at the end of the file. */
+  /** Reads `length` bytes at `offset`, or fewer at the end of the file. */
   read(offset: number, length: number): Promise<Uint8Array>
 }
 
-/** One block as it stands in the file. */
+/** One encoded block and its location in the file. */
 export interface FileBlock {
-  /** Its place, in bytes from the file's beginning. */
+  /** Byte offset of the block in the file. */
   readonly at: number
   readonly end: number
   readonly rlp: Uint8Array
 }
 
 const READ_BYTES = 4 * 1024 * 1024
-/** Limit of a block's bytes. A longer list is not a block. */
+/** Maximum size of a block. A longer RLP list is treated as malformed. */
 const BLOCK_BYTES_MAX = 64 * 1024 * 1024
 const LIST_PREFIX = 0xc0
 const LONG_LIST_PREFIX = 0xf7
 
-/** @throws Fault import/malformed */
+/**
+ * Yields each block of a chain file without decoding it.
+ *
+ * @throws Fault import/malformed if the file is truncated or is not a sequence of RLP lists
+ */
 export async function* blocksIn(file: ReadableFile): AsyncGenerator<FileBlock, void, undefined> {
   const size = await file.size()
   let buffer: Uint8Array = new Uint8Array(0)
@@ -50,7 +54,7 @@ export async function* blocksIn(file: ReadableFile): AsyncGenerator<FileBlock, v
     const at = from + next
     await has(LENGTH_BYTES_MAX)
     const length = lengthOf(buffer, next)
-    if (length === undefined || length > BLOCK_BYTES_MAX) throw malformed(at, 'no block begins there')
+    if (length === undefined || length > BLOCK_BYTES_MAX) throw malformed(at, 'no block starts here')
     if (!(await has(length))) throw malformed(at, 'the file ends within a block')
     const rlp = buffer.slice(next, next + length)
     next += length
@@ -60,7 +64,7 @@ export async function* blocksIn(file: ReadableFile): AsyncGenerator<FileBlock, v
 
 const LENGTH_BYTES_MAX = 5
 
-/** The length of the list at `at`, including its prefix; undefined if no list begins there. */
+/** Returns the length of the RLP list at `at` including its prefix, or undefined if no list starts there. */
 function lengthOf(bytes: Uint8Array, at: number): number | undefined {
   const prefix = bytes[at] ?? 0
   if (prefix < LIST_PREFIX) return undefined
@@ -72,7 +76,12 @@ function lengthOf(bytes: Uint8Array, at: number): number | undefined {
   return 1 + lengthBytes + length
 }
 
-/** Only the header: for blocks that are passed over. @param number what the block should be, if known @throws Fault import/malformed */
+/**
+ * Decodes only a block's header, which is enough for blocks that are skipped.
+ *
+ * @param number the expected block number, if known, for error messages
+ * @throws Fault import/malformed
+ */
 export function headerIn({ at, rlp }: FileBlock, number?: number): Header {
   return decoding(at, number, () => {
     const prefix = rlp[0] as number
@@ -81,7 +90,11 @@ export function headerIn({ at, rlp }: FileBlock, number?: number): Header {
   })
 }
 
-/** @throws Fault import/malformed */
+/**
+ * Decodes a full block, without senders.
+ *
+ * @throws Fault import/malformed
+ */
 export function blockIn({ at, rlp }: FileBlock, number: number): SenderlessBlock {
   return decoding(at, number, () => blockFromRlp(decodeRlp(rlp)))
 }
@@ -100,10 +113,5 @@ function decoding<T>(at: number, number: number | undefined, decode: () => T): T
 }
 
 function malformed(at: number, why: string, cause?: unknown): Fault {
-  return new Fault(
-    'import/malformed',
-    `the chain file is not blocks as RLP: at byte ${at}, ${why}`,
-    { at },
-    { cause },
-  )
+  return new Fault('import/malformed', `malformed chain file at byte ${at}: ${why}`, { at }, { cause })
 }

@@ -1,4 +1,7 @@
-/** The target of an import's frames: a feed, where the importer is a master like any other, or nothing. */
+/**
+ * The destination of an import's frames: either a feed, on which the importer acts as an ordinary master, or
+ * a null sink.
+ */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { Fault } from '#lib/fault.ts'
@@ -20,13 +23,13 @@ import { feedFromGenesis } from '#master/source/execute.ts'
 import { lineUp } from '#master/source/line-up.ts'
 
 export interface FeedSink {
-  /** Resolves when there is room for the next. */
+  /** Queues a frame and resolves when there is capacity for the next one. */
   frame(frame: EncodedFrame, role: 'head' | 'passed'): Promise<void>
-  /** This block is safe and finalized. */
+  /** Marks a block as safe and finalized. */
   final(block: BlockRef): void
-  /** The same for the last block of an earlier import, which may have been killed before it said so. */
+  /** Finalizes the last block of an earlier import, which may have been killed before it did so. */
   finish(block: BlockRef): Promise<void>
-  /** Resolves when all is on the feed. */
+  /** Resolves when everything queued is on the feed. */
   flushed(): Promise<void>
   /** Publishes the importer's phase on the feed. */
   phase(phase: Phase): void
@@ -35,7 +38,7 @@ export interface FeedSink {
 export interface SinkOptions {
   readonly id: string
   readonly cluster: string | undefined
-  /** Of a new feed. */
+  /** The generation to use if the feed is new. */
   readonly generation: number
   readonly heartbeatMs: number
 }
@@ -53,8 +56,11 @@ export interface SinkParts {
 const VERSION = 'file/1'
 
 /**
- * Joins the feed, brings the local store to where the feed stands, and beats until the scope ends.
- * @throws Fault import/needs-agreement, and those of joinFeed
+ * Joins the feed as a master, rewinds the local store to the blocks that the feed has, and sends heartbeats
+ * until the scope closes.
+ *
+ * @returns the sink and the block to continue from
+ * @throws Fault import/needs-agreement, and the errors of joinFeed
  */
 export async function openFeedSink(
   options: SinkOptions,
@@ -64,7 +70,10 @@ export async function openFeedSink(
   const { executor, genesis, clock } = parts
   const readBack = createReadBack(options.id, parts.random, {
     onAlarm: ({ code, ...facts }) =>
-      parts.log.error('the feed disagrees with itself', { alarm: code, facts: JSON.stringify(facts) }),
+      parts.log.error('fork choice found conflicting records on the feed', {
+        alarm: code,
+        facts: JSON.stringify(facts),
+      }),
     onLease() {}, // a file does not stall
   })
   const work = createBell()
@@ -81,7 +90,7 @@ export async function openFeedSink(
   if (agree > 1)
     throw new Fault(
       'import/needs-agreement',
-      `the feed began with --master-quorum ${agree}, so the blocks of a file alone never become its head: import onto a new feed`,
+      `the feed was created with --master-quorum ${agree}, so blocks from a file alone can never become its head: import into a new feed`,
       { agree },
     )
   const publisher = createPublisher({ ...parts, link, readBack, work })
@@ -121,7 +130,7 @@ export async function openFeedSink(
   return { sink, start }
 }
 
-/** For an import into a store alone. */
+/** Opens the executor and returns a sink that discards frames, for an import into a store without a feed. */
 export async function openNoSink(
   executor: ExecutorDoor,
   genesis: Genesis,

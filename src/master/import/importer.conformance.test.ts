@@ -42,7 +42,7 @@ function fileOf(bytes: Uint8Array): ReadableFile {
   }
 }
 
-/** An importer with its own store. Each file continues from the end of the previous one. */
+/** Creates an importer with its own store. Each file continues from the end of the previous one. */
 function createImports(genesis: Genesis) {
   const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
   createExecutor(theirs, {
@@ -103,7 +103,7 @@ const load = async () => {
 }
 
 test(
-  'a flipped bit anywhere in any block is refused, at the block or at its child, with its number and the field',
+  'importChain rejects a corrupted bit in any block, at that block or its child, and names the number and field',
   needs('execution-apis'),
   async () => {
     const { genesis, blocks } = await load()
@@ -124,10 +124,10 @@ test(
         // An author may choose any seal and extra data, so a last block with other values is still valid.
         if (refusal === 'taken') assert.equal(i, blocks.length - 1, what)
         else if (refusal.startsWith('import/malformed'))
-          assert.match(refusal, new RegExp(`in block ${i + 1},|within a block|no block begins`), what)
+          assert.match(refusal, new RegExp(`in block ${i + 1},|within a block|no block starts`), what)
         else {
           const named =
-            /^import\/(refused|gap|other-chain): .*?block (\d+).*?(?:: (\w+): |$)/.exec(refusal) ??
+            /^import\/(rejected|gap|chain-mismatch): .*?block (\d+).*?(?:: (\w+): |$)/.exec(refusal) ??
             assert.fail(what)
           assert.ok([i, i + 1, i + 2].includes(Number(named[2])), what)
           if (named[3]) fields.add(named[3])
@@ -141,7 +141,7 @@ test(
 )
 
 test(
-  'a flipped bit in a genesis account or in a receipt is refused with the field',
+  'a corrupted bit in a genesis account or a receipt is rejected with the name of the field',
   needs('execution-apis'),
   async () => {
     const { text, genesis, blocks } = await load()
@@ -176,7 +176,7 @@ test(
 )
 
 test(
-  'an import that was killed before it made its last block final does so the next time',
+  'importChain finalizes the last block of an import that was killed before doing so',
   needs('execution-apis'),
   async () => {
     const { genesis, blocks } = await load()
@@ -215,7 +215,7 @@ test(
 )
 
 test(
-  'an import gives a new feed its generation, and refuses a feed that needs agreement',
+  'openFeedSink sets the generation of a new feed and rejects a feed that requires agreement',
   needs('execution-apis'),
   async () => {
     const { genesis } = await load()

@@ -1,7 +1,8 @@
 /**
- * Imports a chain file into a store, and publishes it to a feed if there is one. Every block is checked against its parent and the rules. Then
- * its senders are recovered, and it is executed, proven and published as by any master. The chain of a file does not change, so each head is
- * also safe and finalized. A killed import continues where store and feed ended.
+ * Imports a chain file into a store, and publishes it to a feed if there is one. Each block's header is
+ * validated against its parent and the chain rules. Its senders are then recovered, and it is executed,
+ * verified and published as on any master. A file's chain cannot reorg, so each head is also safe and
+ * finalized. An interrupted import resumes where the store and the feed ended.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { SenderlessBlock } from '#chain/block/block-rlp.ts'
@@ -16,14 +17,14 @@ import { blockIn, blocksIn, type FileBlock, headerIn, type ReadableFile } from '
 import type { FeedSink } from './feed-sink.ts'
 import { type ExecutorDoor, executeWhole } from '#master/execute/messages.ts'
 
-/** A head is named at least this often. */
+/** A head event is published at least this often. */
 const NAMED_EVERY_BLOCKS = 32
 /** Blocks of a chain file that are read ahead of execution. */
 const AHEAD_BLOCKS_MAX = 64
 /** The same limit in bytes; at least one block is always read. */
 const AHEAD_BYTES_MAX = 32 * 1024 * 1024
 
-/** How far an import is, after each block. */
+/** Import progress, reported after each block. */
 export interface ImportProgress {
   readonly block: BlockRef
   readonly blocks: number
@@ -38,7 +39,10 @@ export interface ImportParts {
   readonly genesis: Genesis
   readonly executor: ExecutorDoor
   readonly sink: FeedSink
-  /** The sender of each transaction, n × 20 bytes; undefined if any signature is invalid. */
+  /**
+   * Recovers the sender of each transaction as n × 20 bytes. Resolves with undefined if any signature is
+   * invalid.
+   */
   readonly recoverSenders: (
     transactions: SenderlessBlock['transactions'],
     fork: Fork,
@@ -46,8 +50,13 @@ export interface ImportParts {
   readonly onProgress: (progress: ImportProgress) => void
 }
 
-/** Resolves when the whole file is in the store, and on the feed.
- *  @throws Fault import/malformed, import/refused, import/other-chain, import/gap; what the executor and the feed throw */
+/**
+ * Imports the file's blocks above `start`. Resolves with the new head once they are all in the store and on
+ * the feed.
+ *
+ * @throws Fault import/malformed, import/refused, import/other-chain, import/gap, and the errors of the
+ *   executor and the feed
+ */
 export async function importChain(
   parts: ImportParts,
   start: BlockRef,
@@ -78,7 +87,8 @@ export async function importChain(
     aheadBytes -= bytes
     const block = withSenders(read, await senders)
     const executing = executeWhole({ block, senders: 'recovered', source: 'file' }, executor)
-    // Meanwhile the next blocks are read and their senders recovered. A failure of either is seen below.
+    // Read the next blocks and recover their senders while this one executes. A failure of either surfaces
+    // below.
     const [outcome] = await Promise.all([executing, fill()])
     if ('refusal' in outcome) throw refused(outcome.refusal.block, outcome.refusal)
     head = outcome.frame.block
@@ -91,7 +101,7 @@ export async function importChain(
     gasUsed += block.header.gasUsed
     parts.onProgress({ block: head, blocks, gasUsed, bytes: end, ofBytes })
   }
-  // A master may have gone on from the file's end, and its blocks are not final.
+  // A master may have continued past the end of the file, and its blocks are not finalized.
   if (blocks === 0 && hasStart && start.number > genesis.header.number) await sink.finish(start)
   await sink.flushed()
   return head
@@ -104,10 +114,7 @@ interface Prepared {
   readonly end: number
 }
 
-/**
- * The file's blocks above `start`. Each has passed the checks that need no execution, and the recovery of its
- * senders has started.
- */
+/** Yields the file's blocks above `start`, with their headers validated and sender recovery started. */
 async function* readFrom(
   { file, genesis, recoverSenders }: ImportParts,
   start: BlockRef,
@@ -129,13 +136,13 @@ async function* readFrom(
     const difference = headerDifference(header, parent, rules)
     if (difference !== undefined) throw refused(header, difference)
     const senders = recoverSenders(read.transactions, rules.fork)
-    senders.catch(() => {}) // seen when its turn comes
+    senders.catch(() => {}) // rethrown when awaited
     parent = header
     yield { read, senders, bytes: found.rlp.length, end: found.end }
   }
 }
 
-/** A block that the store has already, or the genesis. */
+/** Returns whether to skip a block, because it is the genesis or the store already has it. */
 function passesOver(header: Header, start: BlockRef, genesis: Genesis): boolean {
   if (header.number > start.number) return false
   const own = header.number === genesis.header.number ? genesis.header.hash : undefined
@@ -143,7 +150,7 @@ function passesOver(header: Header, start: BlockRef, genesis: Genesis): boolean 
   if (hash !== undefined && hash !== header.hash)
     throw new Fault(
       'import/other-chain',
-      `the file's block ${describeBlock(header)} is not the one that is known: ${hash}`,
+      `block ${describeBlock(header)} in the file does not match the known block ${hash}`,
       { number: header.number, file: header.hash, known: hash },
     )
   return true
@@ -165,7 +172,7 @@ function withSenders(read: SenderlessBlock, senders: Uint8Array | undefined): Bl
 function refused(block: BlockRef, { field, expected, computed }: Difference): Fault {
   return new Fault(
     'import/refused',
-    `block ${describeBlock(block)} is not valid: ${field}: the file says ${expected}, computed is ${computed}`,
+    `block ${describeBlock(block)} is not valid: ${field}: the file has ${expected}, computed ${computed}`,
     { number: block.number, hash: block.hash, field, expected, computed },
   )
 }
@@ -173,7 +180,7 @@ function refused(block: BlockRef, { field, expected, computed }: Difference): Fa
 function gap({ at }: FileBlock, start: BlockRef): Fault {
   return new Fault(
     'import/gap',
-    `the file does not hold block ${describeBlock(start)}, on which its block at byte ${at} would have to follow`,
+    `the file does not contain block ${describeBlock(start)}, which must precede its block at byte ${at}`,
     { at, number: start.number },
   )
 }

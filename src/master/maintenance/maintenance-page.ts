@@ -1,5 +1,6 @@
 /**
- * Requests of operators' tools to a master. POST /maintenance begins, ends or releases a lease. GET tells the leases and which clients serve.
+ * The master's `/maintenance` and `/ready` endpoints. `POST /maintenance` begins, ends or releases a lease,
+ * and `GET /maintenance` lists the open leases and the clients that are serving.
  */
 import * as v from 'valibot'
 import { fromUtf8 } from '#lib/bytes.ts'
@@ -31,7 +32,11 @@ const requestSchema = v.variant('do', [
 ])
 type Wish = v.InferOutput<typeof requestSchema>
 
-/** Undefined if the request is for another page. @param maintenance undefined while the master is starting */
+/**
+ * Handles a request to `/maintenance`, or returns undefined for any other path.
+ *
+ * @param maintenance undefined while the master is starting
+ */
 export function maintenancePage(
   request: HttpRequest,
   maintenance: Maintenance | undefined,
@@ -40,7 +45,7 @@ export function maintenancePage(
   if (path !== PATH) return undefined
   if (maintenance === undefined) return json(503, { error: 'this master is starting: try again' })
   if (request.method === 'GET') return json(200, maintenance.status(leaseIn(request.target)))
-  // A web page in a browser on this machine can only send other types.
+  // CSRF protection: a web page in a local browser cannot send this content type.
   if (!(request.headers['content-type'] ?? '').startsWith('application/json'))
     return json(415, { error: 'content-type must be application/json' })
   const wish = readWish(request.body)
@@ -48,7 +53,7 @@ export function maintenancePage(
   return carryOut(wish, maintenance, request.signal)
 }
 
-/** GET /ready: 503 while the client of this master should not be asked. */
+/** Handles `GET /ready`. Responds with 503 while this master's client should not receive calls. */
 export function readyPage(maintenance: Maintenance | undefined): HttpResponse {
   const why = maintenance === undefined ? 'this master is starting' : maintenance.whyNotReady()
   const headers = { 'content-type': 'text/plain' }
@@ -73,15 +78,15 @@ async function carryOut(wish: Wish, maintenance: Maintenance, signal: AbortSigna
     case 'end':
       return maintenance.end(wish.lease)
         ? json(200, {})
-        : json(409, { error: 'this master is not under that maintenance' })
+        : json(409, { error: 'this master does not hold that maintenance lease' })
     case 'release':
       return (await maintenance.release(wish.lease))
         ? json(200, {})
-        : json(409, { error: `no maintenance ${leaseText(wish.lease)} is open` })
+        : json(409, { error: `maintenance lease ${leaseText(wish.lease)} is not open` })
   }
 }
 
-/** The parsed request, or an error message. */
+/** Parses a request body into a command, or returns an error message. */
 function readWish(body: Uint8Array): Wish | string {
   try {
     return parse(requestSchema, JSON.parse(fromUtf8(body)), (problem) => new RangeError(`body${problem}`))

@@ -11,14 +11,20 @@ import type { Session } from '#master/session/session.ts'
 import { createMaintenance, type MaintenanceLines } from './maintenance.ts'
 import { maintenancePage } from './maintenance-page.ts'
 
-/** A master whose feed grants every lease. */
+/** Creates a master whose feed grants every lease. */
 function master() {
   const parts = { log: silent, metrics: createMasterMetrics(createMeterRegistry()) }
   const session = {
     options: { id: 'm1', clientId: 'c1' },
     parts: { ...parts, clock: createVirtualClock(), random: createPrng(1) },
     conditions: createMasterConditions(parts),
-    ...{ phase: 'syncing', maintaining: false, beatNow() {}, standingChanged() {}, news: { ring() {} } },
+    ...{
+      phase: 'syncing',
+      maintaining: false,
+      beatNow() {},
+      statusChanged() {},
+      headChanged: { notify() {} },
+    },
   } as unknown as Session
   const open: OpenLease[] = []
   const lines: MaintenanceLines = {
@@ -45,7 +51,7 @@ function master() {
   return { session, post, release, open }
 }
 
-test('a lease asks for as many other clients as the head needs, unless the operator names a number', async () => {
+test('a lease requires as many other clients as the head needs, unless the operator sets a number', async () => {
   for (const [others, asked] of [
     [undefined, 2],
     [1, 1],
@@ -56,7 +62,7 @@ test('a lease asks for as many other clients as the head needs, unless the opera
   }
 })
 
-test('the end of work whose lease was released does not end the next lease', async () => {
+test('ending a released lease does not end the next lease', async () => {
   const { session, post, release } = master()
   const begin = { do: 'begin', reason: 'a test', alarmAfterMs: 1_000 }
   const first = await post(begin)

@@ -1,7 +1,11 @@
 /**
- * A master's side of maintenance leases. It asks on the feed whether its client may stall, and reads the decision there. It serves again only
- * after its client has answered. From the request on, its beats say `maintaining`, so that no earlier beat ends a new lease. It also tells the
- * operator about the leases of all masters: which clients stall, whether enough others serve, and which leases are open for too long.
+ * A master's side of maintenance leases, which allow its execution client to stall. The master appends a
+ * lease request to the feed and reads the decision back. Its heartbeats report `maintaining` from the request
+ * onwards, so that an earlier heartbeat cannot end the new lease. It serves again only after its client has
+ * responded.
+ *
+ * It also reports the leases of all masters to the operator: which clients may stall, whether enough others
+ * are serving, and which leases have been open for too long.
  */
 import type { Source } from '#chain/block/frame.ts'
 import { bigintFrom } from '#lib/bytes.ts'
@@ -17,7 +21,7 @@ import { type Session, setPhase } from '#master/session/session.ts'
 
 export interface MaintenanceWish {
   readonly reason: string
-  /** Other clients that must serve at the head meanwhile. By default as many as the head needs. */
+  /** How many other clients must keep serving at the head. Defaults to as many as the head needs. */
   readonly others?: number | undefined
   readonly alarmAfterMs: number
   readonly override: boolean
@@ -29,7 +33,7 @@ export type MaintenanceAnswer =
 
 export interface MaintenanceStatus {
   readonly master: string
-  /** False while the feed has not been read to its end: nothing is known then. */
+  /** False until the feed has been read to its end. Nothing is known about leases before then. */
   readonly ready: boolean
   /** The source of the state on which blocks are executed; null until it is chosen. */
   readonly source: Source | null
@@ -39,7 +43,7 @@ export interface MaintenanceStatus {
     readonly holder: string
     readonly client: string
     readonly reason: string
-    /** Fewer other clients serve than the lease required. */
+    /** True if fewer other clients are serving than the lease required. */
     readonly alone: boolean
   }[]
   readonly masters: readonly {
@@ -47,35 +51,45 @@ export interface MaintenanceStatus {
     readonly client: string
     readonly why: string | null
   }[]
-  /** This master only: the help that it is configured to give its client, and the state of each. */
+  /** The state of each client care task that is enabled on this master. */
   readonly aids: readonly Aid[]
   /** The conditions of this master only (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
 }
 
 export interface Maintenance {
-  /** Why the client of this master should not be asked; undefined if it may. */
+  /** Returns why this master's client should not receive calls, or undefined if it is ready. */
   whyNotReady(): string | undefined
-  /** Resolves when the feed has said whether the client may stall, or the signal is aborted; then a lease granted later is given back. */
+  /**
+   * Requests a lease and resolves with the feed's decision. If the signal is aborted first, a lease that is
+   * granted later is ended immediately.
+   */
   begin(wish: MaintenanceWish, signal: AbortSignal): Promise<MaintenanceAnswer>
   /**
-   * The work is done: the lease ends when the client has been seen at work again. False if there is none.
-   * @param lease only this one ends. It may have ended already, and another caller may hold a new one.
+   * Marks the work as done. The lease ends once the client is seen to work again. Returns false if no lease
+   * is held.
+   *
+   * @param lease end only this lease. It may have ended already, and another caller may hold a new one.
    */
   end(lease?: bigint): boolean
-  /** Ends the lease of any master, for an operator. False if it is not open. */
+  /** Force-releases any master's lease on behalf of an operator. Resolves with false if it is not open. */
   release(lease: bigint): Promise<boolean>
   /**
+   * Returns the maintenance status.
+   *
    * @param lease the lease that the caller works under. The call keeps it alive, even if it was granted
-   * before this master restarted.
+   *   before this master restarted.
    */
   status(lease?: bigint): MaintenanceStatus
-  /** Takes the feed's lease effects in feed order, from the time the connection is open. */
+  /**
+   * Applies a lease effect. Effects arrive in feed order, and are ignored until the master has joined its
+   * feed.
+   */
   take(effect: LeaseEffect): void
 }
 
 export interface MaintenanceLines {
-  /** Resolves when the record is on the feed, or with false if too many wait. */
+  /** Appends a record. Resolves with true once it is on the feed, or with false if too many are queued. */
   readonly say: (body: RecordBody) => Promise<boolean>
   readonly book: LeaseBook
 }
@@ -84,11 +98,18 @@ const NOT_YET: MaintenanceAnswer = {
   kind: 'refused',
   why: 'this master has not read the feed to its end yet: try again',
 }
-const CROWDED: MaintenanceAnswer = { kind: 'refused', why: 'too much waits for the feed: try again' }
+const CROWDED: MaintenanceAnswer = {
+  kind: 'refused',
+  why: 'too many requests are queued for the feed: try again',
+}
 const LEASE_BYTES = 8
 const UNHEARD_MS = masterLimits.maintenanceKeepAliveMs.value
 
-/** @param lines undefined while there is no connection to the feed */
+/**
+ * Creates the master's lease manager.
+ *
+ * @param getFeed returns undefined while there is no connection to the feed
+ */
 export function createMaintenance(session: Session, lines: () => MaintenanceLines | undefined): Maintenance {
   const { options, parts } = session
   const { log, metrics, clock, random } = parts
@@ -102,15 +123,16 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
   let unheard: Timer | undefined
 
   /**
-   * The operator's tool must confirm a lease once, because the answer that granted it may be lost. After a restart of the master it must
-   * confirm the lease again and again. Without a confirmation, the lease ends when the client serves.
+   * Holds a lease until it ends or is not confirmed in time. The operator's tool must confirm a new lease
+   * once, because the response that granted it may be lost. After a master restart it must confirm the lease
+   * periodically. Without a confirmation, the lease ends as soon as the client serves.
    */
-  const hold = (lease: bigint, until: 'heard' | 'ended'): void => {
+  const hold = (lease: bigint, until: 'confirmed' | 'ended'): void => {
     held = lease
     heardMs = undefined
     const sinceMs = clock.nowMs()
     const look = (): void => {
-      if (held !== lease || (until === 'heard' && heardMs !== undefined)) return
+      if (held !== lease || (until === 'confirmed' && heardMs !== undefined)) return
       const leftMs = (heardMs ?? sinceMs) + UNHEARD_MS - clock.nowMs()
       if (leftMs > 0) unheard = clock.after(leftMs, look)
       else serveAgain()
@@ -127,7 +149,7 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
     session.maintaining = false
     held = undefined
     unheard?.cancel()
-    // The client may have stalled, so it must answer before the beats say that it serves.
+    // The client may have stalled, so it must respond before heartbeats report `serving`.
     delete session.settledHead
     setPhase(session, 'syncing')
     session.beatNow()
@@ -147,7 +169,7 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
     return CROWDED
   }
   const settle = (answer: MaintenanceAnswer): MaintenanceAnswer => {
-    if (answer.kind === 'granted') hold(answer.lease, 'heard')
+    if (answer.kind === 'granted') hold(answer.lease, 'confirmed')
     else {
       session.maintaining = false
       session.beatNow()
@@ -161,7 +183,7 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
       const to = lines()
       if (to === undefined) return NOT_YET
       if (session.maintaining) return { kind: 'refused', why: 'this master is under maintenance already' }
-      // A leader that asks loses its rank, so it does not ask for a lease that would be refused.
+      // A leader loses its rank by requesting a lease, so do not request one that would be denied.
       const others = wish.others ?? to.book.needed()
       const why = wish.override ? undefined : to.book.whyNot(options.clientId, others)
       if (why !== undefined) return { kind: 'refused', why }
@@ -173,7 +195,7 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
       void asking.then(({ kind }) => {
         if (kind === 'granted') serveAgain()
       })
-      return { kind: 'refused', why: 'its caller has stopped waiting' }
+      return { kind: 'refused', why: 'the caller stopped waiting' }
     },
     end(lease = held) {
       if (held === undefined || lease !== held) return false
@@ -210,9 +232,9 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
       switch (effect.kind) {
         case 'granted': {
           const { id, holder, client, reason, alarmAfterMs } = effect.lease
-          log.info('maintenance begins', { lease: leaseText(id), holder, client, reason })
+          log.info('maintenance started', { lease: leaseText(id), holder, client, reason })
           const alarm = (): void => {
-            log.error('maintenance goes on for longer than was said', {
+            log.error('maintenance is taking longer than announced', {
               lease: leaseText(id),
               holder,
               reason,
@@ -228,25 +250,25 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
           break
         }
         case 'refused':
-          log.info('maintenance is refused', { holder: effect.holder, why: effect.why })
+          log.info('maintenance request denied', { holder: effect.holder, why: effect.why })
           judged.get(effect.id)?.({ kind: 'refused', why: effect.why })
           judged.delete(effect.id)
           break
         case 'ended': {
           const { id, holder } = effect.lease
-          log.info('maintenance ends', { lease: leaseText(id), holder, by: effect.by })
+          log.info('maintenance ended', { lease: leaseText(id), holder, by: effect.by })
           alarms.get(id)?.cancel()
           alarms.delete(id)
           alone.delete(id)
           tooLong.delete(id)
           tellLong()
-          if (held === id) serveAgain() // an operator has said so
+          if (held === id) serveAgain() // released by an operator
           break
         }
         case 'alone': {
           const { id, holder, others } = effect.lease
           alone.add(id)
-          log.error('too few clients serve while one is under maintenance', {
+          log.error('too few execution clients are serving while one is under maintenance', {
             ...{ lease: leaseText(id), holder, serving: effect.serving, wanted: others },
           })
           metrics.maintenanceAlarms.add(1, { reason: 'too_few_clients' })

@@ -8,7 +8,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createExecutionClient } from '#master/client/client.ts'
 import { createPendingListener } from './listen.ts'
 
-test('a client that refuses subscriptions is dialled again and again, and no connection stays in memory', async () => {
+test('the pending listener keeps redialling a client that rejects subscriptions, without leaking connections', async () => {
   let dialled = 0
   const webSocket: WebSocketClient = {
     async connect() {

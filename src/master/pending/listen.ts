@@ -1,6 +1,7 @@
 /**
- * Hears the pending transactions of one execution client, over a connection of its own: a flood of them delays neither heads nor calls.
- * A client at http:// that has no subscription over WebSocket is asked with a filter again and again.
+ * Subscribes to an execution client's pending transactions. It uses a dedicated connection, so that a flood
+ * of transactions delays neither heads nor calls. For an HTTP client without WebSocket subscriptions it polls
+ * a filter instead.
  */
 import type { Hex } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -20,26 +21,30 @@ const POLL_MS = 250
 const HASH = /^0x[0-9a-f]{64}$/
 
 export interface PendingEvents {
-  /** From now on the client's announcements are heard; called again after a loss. */
+  /** Called when the subscription starts, and again after each reconnect. */
   readonly begun: () => void
   readonly announced: (hash: Hex) => void
 }
 
-/** Lasts until the signal is aborted. */
+/** Listens for pending transactions until the signal is aborted. */
 export type ListenPending = (events: PendingEvents, signal: AbortSignal) => Promise<void>
 
 export interface ListenParts extends Pick<ClientCollaborators, 'clock' | 'random' | 'webSocket' | 'log'> {
-  /** Reached over HTTP if its address is http://. */
+  /** Used to poll the filter if the client's URL is http://. */
   readonly client: Pick<ExecutionClient, 'call'>
 }
 
+/**
+ * Creates a listener for the hashes of pending transactions. It reconnects with backoff, and logs a failure
+ * only when its reason changes.
+ */
 export function createPendingListener(options: ClientOptions, parts: ListenParts): ListenPending {
   const isHttp = /^https?:/.test(options.url)
   const url = options.headsUrl ?? options.url.replace(/^http/, 'ws')
   let told = ''
   const onLost = (reason: string): void => {
     if (reason !== told)
-      parts.log.warn('the execution client tells no pending transactions: it is asked again', { reason })
+      parts.log.warn('cannot subscribe to pending transactions of execution client; retrying', { reason })
     told = reason
   }
   return (events, signal) => {
@@ -55,7 +60,11 @@ export function createPendingListener(options: ClientOptions, parts: ListenParts
   }
 }
 
-/** Lasts as long as the connection. @throws Fault net/unreachable, master/client-lost, master/no-pending */
+/**
+ * Subscribes to `newPendingTransactions` and runs until the connection ends.
+ *
+ * @throws Fault net/unreachable, master/client-lost, master/no-pending
+ */
 async function subscribe(
   url: string,
   { webSocket, clock, timeoutMs }: ListenParts & { readonly timeoutMs: number },
@@ -71,7 +80,7 @@ async function subscribe(
   try {
     if (signal.aborted) return
     connection.onLost((cause) =>
-      fail(new Fault('master/client-lost', `the connection to ${shown} is lost: ${messageOf(cause)}`)),
+      fail(new Fault('master/client-lost', `lost connection to ${shown}: ${messageOf(cause)}`)),
     )
     const calls = createCalls(timeoutMs, clock, async (text) => connection.send(text))
     connection.onMessage((text) => {
@@ -84,7 +93,7 @@ async function subscribe(
     if (subscribed !== undefined && 'error' in subscribed)
       throw new Fault(
         'master/no-pending',
-        `${shown} tells no pending transactions: ${subscribed.error.message}`,
+        `cannot subscribe to newPendingTransactions at ${shown}: ${subscribed.error.message}`,
       )
     events.begun()
     await orAborted(ended, signal)
@@ -93,13 +102,17 @@ async function subscribe(
   }
 }
 
-/** Undefined for the answer to a call. */
+/** Returns the transaction hash in a notification, or undefined for any other message. */
 function announcedIn(text: string): Hex | undefined {
   const result = notificationIn(text)?.result
   return isHash(result) ? result : undefined
 }
 
-/** Lasts until a call fails. @throws Fault as a call of the client */
+/**
+ * Polls a pending transaction filter until a call fails or the signal is aborted.
+ *
+ * @throws the errors of ExecutionClient.call
+ */
 async function poll(
   { client, clock }: ListenParts,
   events: PendingEvents,

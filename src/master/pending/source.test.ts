@@ -6,7 +6,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createPendingSource, PENDING_TTL_MS } from './source.ts'
 
-test('a master listens to its client from the first gateway that wants it until some minutes after the last', async () => {
+test("PendingSource listens from the first gateway's subscription until a few minutes after the last one ends", async () => {
   const clock = createVirtualClock()
   const life = new AbortController()
   let listening = 0
@@ -32,7 +32,7 @@ test('a master listens to its client from the first gateway that wants it until 
   await clock.advance(PENDING_TTL_MS / 2)
   assert.deepEqual(heard, [])
   const leaveAgain = follow()
-  assert.deepEqual(heard, [1], 'it was announced while no gateway was there')
+  assert.deepEqual(heard, [1], 'it was announced while no gateway was subscribed')
   await clock.advance(2 * PENDING_TTL_MS)
   assert.equal(listening, 1)
   leaveAgain()

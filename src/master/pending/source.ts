@@ -1,8 +1,8 @@
 /**
- * The pending transactions of a master's client, for the gateways that want them. The master listens to its
- * client while a gateway wants them, and for some minutes longer. It keeps the newest ones of that time, so a
- * gateway that was restarted misses none. A flood is cut and counted: at most PENDING_TOLD_MAX transactions
- * leave in one turn.
+ * Relays the execution client's pending transactions to subscribed gateways. The master listens while any
+ * gateway is subscribed and for a few minutes afterwards, and buffers the newest hashes so that a restarted
+ * gateway misses none. Hashes are sent in batches of limited size; during a flood the excess is dropped and
+ * counted.
  */
 import type { Hex } from '#lib/bytes.ts'
 import type { PendingReader, PendingSource } from '#link/server-deps.ts'
@@ -24,7 +24,11 @@ interface Announced {
   readonly atMs: number
 }
 
-/** @param spawn runs a task until its signal is aborted */
+/**
+ * Creates the source of pending transactions that gateways subscribe to. It starts `listen` on demand.
+ *
+ * @param spawn runs a task until its signal is aborted
+ */
 export function createPendingSource(
   listen: ListenPending,
   { clock, metrics }: { readonly clock: Clock; readonly metrics: MasterMetrics },
@@ -32,7 +36,7 @@ export function createPendingSource(
 ): PendingSource {
   const readers = new Set<PendingReader>()
   let kept: Announced[] = []
-  /** Of this turn, not told yet. */
+  /** The current batch, not sent yet. */
   let fresh: Announced[] = []
   let turn: Timer | undefined
   let listening: AbortController | undefined
@@ -49,7 +53,7 @@ export function createPendingSource(
     for (const reader of readers) tell(reader, fresh)
     kept.push(...fresh)
     fresh = []
-    if (kept.length > 2 * KEPT_MAX) kept = kept.slice(-KEPT_MAX) // seldom, because it copies them all
+    if (kept.length > 2 * KEPT_MAX) kept = kept.slice(-KEPT_MAX) // trim rarely, because it copies the buffer
   }
   const begun = (): void => {
     hasBegun = true

@@ -80,7 +80,7 @@ function reader(): Reader {
   return { readBack, told }
 }
 
-/** Everything that a master asks. */
+/** Returns the results of all queries that a master makes. */
 function known({ readBack }: Reader): unknown {
   const { leases, index } = readBack
   return {
@@ -102,7 +102,7 @@ function known({ readBack }: Reader): unknown {
   }
 }
 
-/** Everything that it keeps. */
+/** Returns the state that a checkpoint saves. */
 const keptBy = ({ readBack }: Reader): unknown =>
   JSON.parse(
     JSON.stringify(readBack.state(), (_, value: unknown) =>
@@ -116,7 +116,7 @@ const bytesOf = (commands: readonly string[]): Uint8Array[] => {
   return history.records.map(encodeRecord)
 }
 
-test('read on from a checkpoint, made at any record, a feed says what it says from its first record on', () => {
+test('resuming from a checkpoint at any record is equivalent to reading the feed from the start', () => {
   fc.assert(
     fc.property(histories, fc.nat(), (commands, at) => {
       const records = bytesOf(commands)
@@ -144,7 +144,7 @@ test('read on from a checkpoint, made at any record, a feed says what it says fr
   )
 })
 
-test('of a long chain settled blocks are found again, and the file is of a size that can be written often', () => {
+test('a checkpoint of a long chain keeps finalized blocks indexed and stays small enough to write often', () => {
   const commands = ['generation m1']
   for (let at = 1; at <= 3_000; at += 100)
     commands.push(`chain m1 ${at} ${at + 99}`, `head m1 ${at + 99} final=${Math.max(0, at - 40)}`, 'beat m1')
@@ -174,7 +174,7 @@ test('of a long chain settled blocks are found again, and the file is of a size 
   assert.deepEqual(known(resumed), known(through))
 })
 
-/** A folder in memory. */
+/** Creates an in-memory directory. */
 function memoryFolder(): { folder: Disk; files: Map<string, Uint8Array>; refuse(yes: boolean): void } {
   const files = new Map<string, Uint8Array>()
   let refused = false
@@ -219,7 +219,7 @@ async function positionAfter(folder: Disk, feed: RecordLog, identity?: string): 
   return [await from(feed, identity ?? (await feed.identity())), next]
 }
 
-test('a checkpoint of this feed is taken up, its first record there or not', async () => {
+test('resumeFromCheckpoint uses a checkpoint of this feed, whether or not the feed still has its first record', async () => {
   const { feed, folder, first, end } = await keptFeed()
   const { next } = await feed.bounds()
   for (const trimTo of [0, 3, next - 1, next]) {
@@ -231,7 +231,7 @@ test('a checkpoint of this feed is taken up, its first record there or not', asy
   await end()
 })
 
-test('a checkpoint that is damaged, of another feed, or of records that this feed does not have is not believed', async () => {
+test('resumeFromCheckpoint ignores a checkpoint that is corrupt, from another feed, or of records that the feed lacks', async () => {
   const { feed, folder, files, end } = await keptFeed()
   const [name, bytes] = [...files][0] as [string, Uint8Array]
   assert.equal((await positionAfter(folder, feed, 'another'))[0], 0)
@@ -254,7 +254,7 @@ test('a checkpoint that is damaged, of another feed, or of records that this fee
   await end()
 })
 
-test('checkpoints go on: a disk that refuses one is asked again, and nothing is written while nothing is read', async () => {
+test('saveCheckpoints retries after a disk error and writes nothing while no record is read', async () => {
   const { feed, folder, files, refuse, first, clock, end } = await keptFeed()
   const before = [...files.values()][0]
   await clock.advance(60_000)

@@ -1,7 +1,10 @@
 /**
- * Saves what a master has read of the feed. After a restart the master reads only the newer records, also if the feed has dropped the old
- * ones. A checkpoint counts only if it is undamaged and the feed still has the last record that it names. Otherwise the master reads the feed
- * from its first record. The file is replaced as a whole, and an old one is still true, so a crash at any moment does no harm.
+ * Checkpoints of a master's view of the feed. After a restart the master reads only the newer records, which
+ * works even if the feed has dropped the old ones.
+ *
+ * A checkpoint is used only if it is intact and its last record matches the feed. Otherwise the master reads
+ * the feed from the start. The file is replaced atomically and an older checkpoint remains valid, so a crash
+ * at any point is safe.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { type Hex, toHex, utf8 } from '#lib/bytes.ts'
@@ -23,13 +26,13 @@ const CHECKPOINT_INTERVAL_MS = 30_000
 export interface Checkpoint {
   /** The feed's identity. */
   readonly identity: string
-  /** The last record that was read. */
+  /** Position of the last record that was read. */
   readonly position: number
   readonly digest: Hex
   readonly state: ReadBackState
 }
 
-/** Two lines: the digest of the second, and JSON. */
+/** Serializes a checkpoint as two lines: the Keccak-256 hash of the second line, and the JSON. */
 export function encodeCheckpoint(checkpoint: Checkpoint): Uint8Array {
   const body = JSON.stringify({ version: VERSION, ...checkpoint }, (_, value: unknown) =>
     typeof value === 'bigint' ? { bigint: String(value) } : value,
@@ -37,7 +40,7 @@ export function encodeCheckpoint(checkpoint: Checkpoint): Uint8Array {
   return utf8(`${digestOf(utf8(body))}\n${body}`)
 }
 
-/** Undefined if the bytes are not a checkpoint, or are from another release. */
+/** Parses a checkpoint file. Returns undefined if it is corrupt or has a different format version. */
 export function decodeCheckpoint(bytes: Uint8Array): Checkpoint | undefined {
   const text = goText(bytes)
   const body = text.slice(text.indexOf('\n') + 1)
@@ -49,26 +52,29 @@ export function decodeCheckpoint(bytes: Uint8Array): Checkpoint | undefined {
 }
 
 interface Parts {
-  /** The master's own. */
+  /** The master's data directory. */
   readonly folder: Disk
   readonly readBack: ReadBack
   readonly log: Logger
 }
 
-/** Loads the checkpoint of the folder, if it was made from this log. */
+/**
+ * Returns a start position chooser that restores the saved checkpoint if it matches the feed, and otherwise
+ * starts at 0.
+ */
 export function resume({ folder, readBack, log }: Parts): WhereFrom {
   return async (feed: RecordLog, identity: string) => {
     const bytes = await folder.readAll(CHECKPOINT_FILE)
     if (bytes === undefined) return 0
     const found = decodeCheckpoint(bytes)
     const why =
-      found === undefined ? 'it is damaged, or of another release' : await whyNot(found, feed, identity)
+      found === undefined ? 'it is corrupt, or from another release' : await whyNot(found, feed, identity)
     if (found === undefined || why !== undefined) {
-      log.warn('what was kept of the feed is not used: it is read from its first record', { why })
+      log.warn('ignoring feed checkpoint; reading the feed from the start', { why })
       return 0
     }
     readBack.restore(found.state)
-    log.info('reads the feed on from where an earlier life kept it', { position: found.position + 1 })
+    log.info('resuming feed from checkpoint', { position: found.position + 1 })
     return found.position + 1
   }
 }
@@ -78,16 +84,19 @@ async function whyNot(
   feed: RecordLog,
   found: string,
 ): Promise<string | undefined> {
-  if (identity !== found) return 'it is of another feed'
+  if (identity !== found) return 'it belongs to another feed'
   const { first } = await feed.bounds()
-  if (position < first) return undefined // dropped since; whether the next one is still there is seen when it is read
+  if (position < first) return undefined // already dropped; reading the next record shows whether that one still exists
   const [record] = await feed.read(position, { maxBytes: 1 })
   return record !== undefined && digestOf(record.bytes) === digest
     ? undefined
-    : 'the feed has another record in the place of the last one'
+    : 'its last record differs from the record on the feed'
 }
 
-/** Saves a checkpoint now, and then at intervals until the signal is aborted. After an error of the disk the next interval tries again. */
+/**
+ * Saves a checkpoint now and then periodically, until the signal is aborted. A disk error is retried at the
+ * next interval.
+ */
 export async function keepCheckpoints(
   identity: string,
   {
@@ -108,14 +117,17 @@ export async function keepCheckpoints(
       kept = position
       metrics.checkpoint.set(position)
     } catch (thrown) {
-      log.warn('what was read of the feed could not be kept: it is tried again', {
+      log.warn('cannot save feed checkpoint; retrying', {
         reason: messageOf(thrown),
       })
     }
   }
 }
 
-/** Undefined until a record was read. */
+/**
+ * Captures a checkpoint of `readBack`. Returns undefined until a record has been read and the feed has a
+ * generation.
+ */
 export function checkpointOf(identity: string, readBack: ReadBack): Checkpoint | undefined {
   const [last, state] = [readBack.last(), readBack.state()]
   return last && state && { identity, position: last.position, digest: digestOf(last.bytes), state }

@@ -14,7 +14,7 @@ import { crossGaps, type GapParts } from './cross-gap.ts'
 
 const { signal } = new AbortController()
 
-/** Master m2, whose client has lost the state of block 14, at which the feed ends. */
+/** Creates master m2, whose client has lost the state of block 14, where the feed ends. */
 const master = (...commands: readonly string[]) =>
   masterAfter('generation m1 base=10', 'chain m1 11 14', 'head m1 14', ...commands)
 
@@ -47,7 +47,7 @@ function masterAfter(...commands: readonly string[]) {
       open: async () => (done.push('opened'), readBack.base().base),
     },
     publisher: {
-      say: async (body: RecordBody) => said.push(body) > 0,
+      append: async (body: RecordBody) => said.push(body) > 0,
       restart: () => void done.push('queue dropped'),
     },
     log: {
@@ -57,7 +57,10 @@ function masterAfter(...commands: readonly string[]) {
     ...{ readBack, clock },
   } as unknown as GapParts)
   const once = () => advance(refNamed('420'), signal)
-  /** Tries before and after a time, by default that for which a master waits for its peers. */
+  /**
+   * Advances, and again after `waitMs` if there is a gap. The default is the time that a master waits for its
+   * peers.
+   */
   const patiently = async (waitMs = 30_000): Promise<Advance> => {
     const outcome = await once()
     if (outcome !== 'gap' || said.length > 0) return outcome
@@ -67,14 +70,14 @@ function masterAfter(...commands: readonly string[]) {
   return { read, said, lines, done, offered, walk, once, advance: patiently }
 }
 
-test('where nobody can fill a gap, a master writes that the feed goes on behind it, and says why', async () => {
+test('crossGaps writes a rebase and logs why if no master can fill the gap', async () => {
   const { read, said, lines, done, walk, advance } = master('beat m1 syncing', 'beat m2 syncing')
   assert.equal(await advance(), 'gap')
   assert.deepEqual(
     said.map((body) => body.kind === 'rebase' && [body.after.number, body.base.number]),
     [[14, 400]],
   )
-  assert.match(lines.join(), /no master can execute the next blocks any more.*"skippedBlocks":385/)
+  assert.match(lines.join(), /no master has the state to execute the next blocks.*"skippedBlocks":385/)
   read('rebase m1 after=14 base=401')
   read('rebase m2 after=14 base=400')
   assert.equal(await advance(), 'reached')
@@ -82,11 +85,11 @@ test('where nobody can fill a gap, a master writes that the feed goes on behind 
   assert.deepEqual(walk.head(), refNamed('401'), 'the record of another master was the first')
 })
 
-test('a master that is behind its peers waits for their frames, and skips no block', async () => {
+test('crossGaps waits for the frames of serving peers and skips no block', async () => {
   const { read, said, lines, advance } = master('beat m1 serving', 'beat m2 syncing')
   for (let i = 0; i < 2; i++) assert.equal(await advance(), 'gap')
-  assert.match(lines.join(), /^the next blocks can no longer be executed here: this master waits[^,]*$/)
-  // Frames of the other: they are taken from the feed first.
+  assert.match(lines.join(), /^execution client lacks the state for the next blocks; waiting[^,]*$/)
+  // The other master's frames are applied from the feed first.
   read('frame m1 15 14')
   read('head m1 15')
   for (let i = 0; i < 3; i++) read('beat m2 syncing')
@@ -94,7 +97,7 @@ test('a master that is behind its peers waits for their frames, and skips no blo
   assert.deepEqual(said, [])
 })
 
-test('a master whose only peer is silent for three of its beats goes on alone', async () => {
+test('crossGaps rebases alone if its only peer misses three heartbeats', async () => {
   const { read, said, advance } = master('beat m1 serving', 'beat m2 syncing', 'beat m2 syncing')
   await advance()
   assert.deepEqual(said, [])
@@ -103,9 +106,9 @@ test('a master whose only peer is silent for three of its beats goes on alone', 
   assert.equal(said.length, 1)
 })
 
-test('a master goes on behind a gap also where its client has left the end of the feed', async () => {
+test('crossGaps also rebases if the client has reorged away from the end of the feed', async () => {
   const { said, walk, once, advance } = master('beat m1 syncing', 'beat m2 syncing')
-  walk.restart(refNamed('13')) // where the branches part
+  walk.restart(refNamed('13')) // the fork point
   await once()
   assert.equal(said.length, 0, 'the feed may have the next blocks')
   await advance()
@@ -115,7 +118,7 @@ test('a master goes on behind a gap also where its client has left the end of th
   )
 })
 
-test('a master skips no block while a peer that does not serve yet fills the gap', async () => {
+test('crossGaps skips no block while a syncing peer fills the gap', async () => {
   const { read, said, once, advance } = master('beat m1 syncing', 'beat m2 syncing')
   await advance(20_000)
   for (const number of [15, 16, 17]) {
@@ -128,7 +131,7 @@ test('a master skips no block while a peer that does not serve yet fills the gap
   assert.equal(said.length, 1)
 })
 
-test('a master does not wait for ever for a peer whose frames need its vote', async () => {
+test("crossGaps does not wait forever for a peer whose frames need this master's vote", async () => {
   const { read, said, advance } = masterAfter(
     'generation m1 agree=2 base=14',
     'beat m1 serving',
@@ -142,7 +145,7 @@ test('a master does not wait for ever for a peer whose frames need its vote', as
   assert.equal(said.length, 1)
 })
 
-test("the choice of a base is told a peer's proposal", async () => {
+test("crossGaps passes a peer's proposal to the choice of the start block", async () => {
   const { offered, once } = masterAfter(
     'generation m1 agree=2 base=14',
     'beat m1 syncing',
@@ -152,7 +155,7 @@ test("the choice of a base is told a peer's proposal", async () => {
   assert.deepEqual(offered, [refNamed('390').hash])
 })
 
-test('a master without a peer does not wait', async () => {
+test('crossGaps does not wait if there is no peer', async () => {
   const { said, once } = master('beat m2 syncing', 'beat m2 syncing', 'beat m2 syncing')
   await once()
   assert.equal(said.length, 1)

@@ -1,8 +1,9 @@
 /**
- * Follows the client's heads if the feed has a gap that this master cannot fill, because its client keeps
- * only the states of the newest blocks. Peers that serve bring the missing frames. Without them the feed
- * continues at a newer block: this master writes a rebase. Each master that reads one opens its executor
- * there. If masters must agree, a rebase is a vote, and masters without a gap add theirs.
+ * Handles a gap: blocks that this master cannot execute, because its client keeps only recent states.
+ *
+ * Serving peers normally publish the missing frames. If there are none, this master writes a rebase record,
+ * which continues the feed at a newer block. Every master that reads a rebase reopens its executor at that
+ * block. If masters must agree, a rebase is a vote, and masters without a gap add theirs.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -23,6 +24,10 @@ export interface GapParts extends OpenFeed {
   readonly log: Logger
 }
 
+/**
+ * Wraps a chain walker with gap handling. It writes a rebase only after peers have made no progress for
+ * `peerWaitMs`.
+ */
 export function crossGaps(
   walk: Walk,
   parts: GapParts,
@@ -30,16 +35,19 @@ export function crossGaps(
 ): Pick<Walk, 'advance'> {
   const { chain, executor, publisher, readBack, clock, log } = parts
   let { hash: openedAt } = readBack.base().base
-  /** The feed's head when there was last a gap below it. */
+  /** The feed's head when a gap below it was last encountered. */
   let metBelow: BlockHash | undefined
   const waiting = logTrouble(log, {
-    says: 'the next blocks can no longer be executed here: this master waits for the frames of another one',
-    over: 'blocks are executed again',
+    says: 'execution client lacks the state for the next blocks; waiting for frames from another master',
+    over: 'executing blocks again',
   })
 
-  /** The peers' progress when this master met the gap, or when it last rose. */
+  /** The peers' progress counter, and when this master encountered the gap or last saw the counter rise. */
   let quiet: { readonly progress: number; readonly sinceMs: number } | undefined
-  /** A peer that fills the gap does not say `serving` before it has reached the head. */
+  /**
+   * Returns whether a peer may still fill the gap. Such a peer does not report `serving` until it has reached
+   * the head.
+   */
   const mayPeerFill = (): boolean => {
     const progress = readBack.progressOfPeers()
     if (progress === undefined) return false
@@ -47,18 +55,15 @@ export function crossGaps(
     return clock.nowMs() - quiet.sinceMs < peerWaitMs
   }
 
-  /** If the record does not count, or is not read back yet, the next head tries again. */
+  /** Publishes a rebase. If the record is not accepted or not read back yet, the next head retries. */
   const writeRebase = async (after: BlockRef, signal: AbortSignal): Promise<void> => {
     const { base, baseHeader, living } = await chain.newFeed(readBack.proposedBases())
-    assert(living !== undefined, 'only a feed with a living base has gaps')
+    assert(living !== undefined, 'only an attached feed has gaps')
     if (base.number <= after.number || base.hash === readBack.proposedBase()) return
-    log.warn(
-      'no master can execute the next blocks any more: the feed goes on at a newer block of the client',
-      {
-        ...{ feedEnds: describeBlock(after), goesOn: describeBlock(base) },
-        skippedBlocks: base.number - after.number - 1,
-      },
-    )
+    log.warn('no master has the state to execute the next blocks; skipping the feed ahead to a newer block', {
+      ...{ feedEnds: describeBlock(after), goesOn: describeBlock(base) },
+      skippedBlocks: base.number - after.number - 1,
+    })
     await orAborted(publisher.say({ kind: 'rebase', after, base, baseHeader, living }), signal)
   }
 
@@ -83,9 +88,9 @@ export function crossGaps(
         return outcome
       }
       const own = walk.head()
-      // Own blocks may be on their way to the feed.
+      // Local blocks may still be in flight to the feed.
       if (own.number > head.number) return outcome
-      // Other masters' blocks are taken from the feed with the next head. A second gap means that the client
+      // Other masters' blocks are applied from the feed at the next head. A second gap means that the client
       // has left their branch.
       if (own.number < head.number && metBelow !== head.hash) {
         metBelow = head.hash

@@ -1,7 +1,7 @@
 /**
- * Joins a starting master to the feed. The master reads the feed to its end and takes the next epoch of its
- * id. It adopts the feed's generation, or writes one if the feed is empty. If two masters write one at once,
- * the first counts for both. Nothing else is published before that.
+ * Joins a starting master to the feed, after it has read the feed to its end and claimed the next epoch of
+ * its id. The master adopts the feed's generation record, or writes one if the feed is empty. If two masters
+ * write one concurrently, both adopt the first. Nothing else is published before this.
  */
 import { toHex } from '#lib/bytes.ts'
 import { assert } from '#lib/assert.ts'
@@ -16,7 +16,12 @@ import type { StoreIdentity } from '#store/identity.ts'
 
 const CLUSTER_ID_BYTES = 8
 
-/** @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema, master/other-agreement, and those of the chain and the log */
+/**
+ * Adopts or creates the feed's generation, checks it against the options, and returns the store identity.
+ *
+ * @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema, master/other-agreement,
+ *   and the errors of `chain` and the record log
+ */
 export async function joinFeed(
   options: {
     readonly cluster: string | undefined
@@ -65,7 +70,9 @@ export async function joinFeed(
   }
 }
 
-/** A newer schema than this release writes is refused when its first record is read. */
+/**
+ * Rejects a feed whose schema is too old. A schema that is too new is rejected when its first record is read.
+ */
 function refuseOldSchema(schema = RECORD_VERSIONS_WRITTEN.to): void {
   if (isWithin(schema, RECORD_VERSIONS_WRITTEN)) return
   throw new Fault(
@@ -79,7 +86,7 @@ function refuseOtherAgreement(feed: number, wanted = feed): void {
   if (wanted === feed) return
   throw new Fault(
     'master/other-agreement',
-    `the feed began with --master-quorum ${feed}, and this master has --master-quorum ${wanted}: leave the option out, or begin a new feed`,
+    `the feed was created with --master-quorum ${feed}, but this master has --master-quorum ${wanted}: omit the option, or start a new feed`,
     { feed, wanted },
   )
 }

@@ -1,6 +1,8 @@
 /**
- * Puts frames, head events and beats on the feed, as `feed/fork-choice/publishing.ts` decides. Frames and the head that they lead to go in one
- * append. Only the newest beat is kept: it replaces one that could not be appended. No beat waits for the grace of a frame.
+ * The publisher appends frames, head events and heartbeats to the feed, following the rules in
+ * `feed/fork-choice/publishing.ts`. Frames and the head that they lead to go into one append. Only the newest
+ * heartbeat is queued, replacing any that could not be appended, and it never waits for a frame's grace
+ * period.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { messageOf } from '#lib/fault.ts'
@@ -18,24 +20,33 @@ import type { EncodedFrame } from '#master/execute/messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 
-/** Limit of appends whose read-back is measured. Above it the oldest is not measured. */
+/** Maximum number of appends whose read-back latency is being measured. Beyond it the oldest is dropped. */
 const AWAITED_MAX = 64
 /** Maintenance requests waiting for the feed; more are rejected. */
 const MAINTENANCE_QUEUE_MAX = 16
 
 export interface Publisher {
-  /** Takes an executed block, to be named as head in the same append or not; resolves when there is room for the next. */
+  /**
+   * Queues an executed block, with a head event in the same append if `role` is `head`. Resolves when there
+   * is capacity for the next one.
+   */
   frame(frame: EncodedFrame, role: 'head' | 'passed'): Promise<void>
-  /** Names a head whose frame was given before; resolves when there is room for the next. */
+  /**
+   * Queues a head event for a frame that was queued earlier. Resolves when there is capacity for the next
+   * one.
+   */
   head(head: BlockRef): Promise<void>
-  /** Safe and finalized of the client; a change is named with the last head. */
+  /** Sets the client's safe and finalized blocks. A change is published together with the last head. */
   marks(safe: BlockRef | undefined, finalized: BlockRef | undefined): void
   beat(beat: Beat): void
-  /** Puts an operator's request on the feed. Resolves when it is there, or with false at once if too many wait. */
+  /**
+   * Appends a record such as an operator's request. Resolves with true once it is on the feed, or immediately
+   * with false if too many are queued.
+   */
   say(body: RecordBody): Promise<boolean>
   /**
-   * After a rebase or a fence, what waits to be published is dropped. Its blocks are proven again if they
-   * count.
+   * Drops the queued frames and head events after a rebase or a fence. Blocks that are still needed are
+   * verified again.
    */
   restart(): void
   /** Publishes until the signal is aborted. */
@@ -47,17 +58,20 @@ export interface Publisher {
 export interface PublisherCollaborators {
   readonly link: FeedLink
   readonly readBack: ReadBack
-  /** Rings at each record that was read back. */
+  /** Notified for each record that is read back. */
   readonly work: Bell
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
-  /** The learned block time; undefined if there is none. */
+  /** Returns the estimated block time, if there is one. */
   readonly blockTimeMs?: () => number | undefined
-  /** Votes name it if masters must agree. */
+  /** Included in votes if masters must agree. */
   readonly clientId?: string
   readonly partBytesMax?: number | undefined
-  /** When the client's head was heard, in milliseconds since 1970; undefined for a head that it has left. */
+  /**
+   * Returns when the client's head was received, in Unix milliseconds, or undefined if it is no longer the
+   * head.
+   */
   readonly heardAtMs?: (head: BlockRef) => number | undefined
 }
 
@@ -67,7 +81,9 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
   const room = createWaiters()
   const readBacks = createReadBackWatch(parts)
   let waitingBeat: Beat | undefined
-  /** Appended again if the outcome is unknown. Readers count only the first. */
+  /**
+   * Records queued by `append`. They are resent if the outcome is unknown; readers count only the first copy.
+   */
   let words: readonly { readonly body: RecordBody; readonly said: () => void }[] = []
   let timer: Timer | undefined
 
@@ -90,7 +106,10 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
     } as RecordBody
     return { ...readBack.envelope(said), writtenAtMs: Math.floor(clock.wallMs()) }
   }
-  /** Appends everything that may be published now, with the newest beat. False if there is nothing to append. */
+  /**
+   * Appends everything that may be published now, with the newest heartbeat. Returns false if there was
+   * nothing to append.
+   */
   const publishSome = async (): Promise<boolean> => {
     readBacks.look()
     timer?.cancel()
@@ -98,7 +117,7 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
     metrics.framesSuppressed.add(publishing.settle(at))
     room.wake()
     const next = publishing.next(at)
-    if (next.kind === 'look') {
+    if (next.kind === 'catchUp') {
       await link.readToEnd()
       publishing.looked(at.nowMs)
       return true
@@ -131,7 +150,7 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
       } catch (thrown) {
         if (signal.aborted) return
         if (!isTransient(thrown)) throw thrown
-        parts.log.debug('the feed was lost while publishing; what is missing there follows', {
+        parts.log.debug('lost feed connection while publishing; missing records will be resent', {
           reason: messageOf(thrown),
         })
         await link.recover(signal)
@@ -190,7 +209,7 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
   }
 }
 
-/** Callers that wait for room. All continue when publishing ends. */
+/** Creates a condition variable for callers that wait for queue capacity. Closing it releases them all. */
 function createWaiters() {
   let waiting: (() => void)[] = []
   let closed = false

@@ -1,6 +1,7 @@
 /**
- * The state of each optional help for the execution client: flushes, peers, missing blocks. It is shown in `drover maintain --status`, and logged
- * when it changes. A method that the client does not offer is not an error of the master.
+ * Tracks the state of the optional client care tasks: flush control, peering and Engine API catch-up. States
+ * appear in `drover maintain --status` and are logged when they change. A method that the execution client
+ * does not support is reported here, not as an error of the master.
  */
 import type { Fields, Logger } from '#io/logger.ts'
 
@@ -8,12 +9,12 @@ export type AidName = 'flush control' | 'peering' | 'engine help'
 
 export interface Aid {
   readonly what: AidName
-  /** As a person reads it. */
+  /** A human-readable description. */
   readonly state: string
 }
 
 export interface Aids {
-  /** Logs the state if it has changed. */
+  /** Records a task's state, and logs it if it has changed. */
   tell(what: AidName, state: string, level: 'info' | 'warn', facts?: Fields): void
   all(): readonly Aid[]
 }

@@ -1,6 +1,6 @@
 /**
- * A fork that the client has scheduled and this release does not know. The master warns from the day on which it learns
- * of the fork, and follows the chain to the last block before it.
+ * Handles a fork that the execution client has scheduled but this release does not support. The master warns
+ * as soon as it learns of the fork, and follows the chain only up to the last block before it.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { describeFork } from '#chain/fork/later-forks.ts'
@@ -11,20 +11,22 @@ import { isClientTrouble, type Session } from './session.ts'
 
 const LOOK_EVERY_MS = 5_000
 
-/** Until the signal is aborted. */
+/** Refreshes the client's fork schedule and updates the fork conditions, until the signal is aborted. */
 export async function watchForks(session: Session, signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
     tell(session)
     await session.parts.clock.sleep(LOOK_EVERY_MS, signal)
     await session.rules?.refresh().catch((thrown: unknown) => {
-      if (!isClientTrouble(thrown)) throw thrown // the poll reports a client that is away
+      if (!isClientTrouble(thrown)) throw thrown // `pollClient` reports an unreachable client
     })
   }
 }
 
 /**
- * The client's head, or the last block before an unknown fork. Later blocks are not decoded, because they may have a new form.
- * @throws Fault master/client-error, and those of ExecutionClient.ask
+ * Returns `head`, or the last block before an unsupported fork if `head` is past one. Later blocks are not
+ * decoded, because their format may have changed.
+ *
+ * @throws Fault master/client-error, and the errors of ExecutionClient.request
  */
 export async function lastKnownBlock(
   session: Session,
@@ -37,7 +39,10 @@ export async function lastKnownBlock(
   return last
 }
 
-/** Steps back by doubling distances and then bisects, because a client may have dropped old blocks. */
+/**
+ * Finds the last block before a fork. It searches backwards exponentially and then bisects, because the
+ * client may have pruned old blocks.
+ */
 async function lastBefore({ parts }: Session, fork: ScheduledFork, reached: number): Promise<BlockRef> {
   let [before, after]: [BlockRef | undefined, number] = [undefined, reached]
   while (before?.number !== after - 1) {

@@ -1,4 +1,7 @@
-/** The state that the follower's loops share until the master stops. */
+/**
+ * The follower's options and dependencies, and the `Session`: the mutable state that its loops share for the
+ * lifetime of the master.
+ */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Source as FrameSource } from '#chain/block/frame.ts'
 import { faultCode } from '#lib/fault.ts'
@@ -21,25 +24,22 @@ import type { FollowedRules } from '#master/source/chain-config.ts'
 
 export interface FollowerOptions {
   readonly id: string
-  /** Undefined: the feed's, or a random one for an empty feed. */
+  /** The cluster id. Defaults to the feed's, or to a random one for an empty feed. */
   readonly cluster: string | undefined
-  /** Masters that must derive each block. Undefined: the feed's number, or 1 for an empty feed. */
+  /** How many masters must derive each block. Defaults to the feed's setting, or to 1 for an empty feed. */
   readonly agree?: number | undefined
-  /** The generation of a feed that this master begins; 1 by default. */
+  /** The generation to use if this master creates the feed. Defaults to 1. */
   readonly generation?: number
   readonly heartbeatMs: number
-  /** Names the execution client. It is the same for all its masters, and different for other clients. */
+  /** Identifies the execution client. All masters of one client share it, and it differs between clients. */
   readonly clientId: string
-  /** Most bytes of a frame in one record. The default is the wire format's limit. */
+  /** Maximum frame bytes per record. Defaults to the wire format's limit. */
   readonly partBytesMax?: number
-  /** Overrides the limit of this name, in a simulation. */
+  /** Overrides the limit of the same name, for simulations. */
   readonly peerFillWaitMs?: number
-  /**
-   * Flushes of the client's trie are asked for under leases this often; undefined if they are left to the
-   * client.
-   */
+  /** Interval between trie flushes under a maintenance lease. If undefined, the client flushes on its own. */
   readonly flushEveryMs?: number | undefined
-  /** The client is peered with those of the other masters; undefined if that is left to its operator. */
+  /** Peers the client with those of the other masters. If undefined, peering is left to the operator. */
   readonly peering?: PeeringOptions | undefined
 }
 
@@ -54,10 +54,10 @@ export interface FollowerCollaborators {
   readonly client: ExecutionClient
   readonly executor: ExecutorDoor
   readonly source: Source
-  /** The client's authenticated port, if blocks of the feed may be given to it. */
+  /** The client's Engine API, if the master may send it blocks from the feed. */
   readonly engine?: EngineClient | undefined
   readonly openLog: (chainId: bigint) => Promise<RecordLog>
-  /** The folder of the checkpoint. Without one, each start reads the feed from its first record. */
+  /** The directory for checkpoints. Without one, each start reads the feed from its first record. */
   readonly folder?: Disk | undefined
   readonly clock: Clock
   readonly random: Random
@@ -68,58 +68,67 @@ export interface FollowerCollaborators {
 export interface Session {
   readonly options: FollowerOptions
   readonly parts: FollowerCollaborators
-  /** Rings when the client's head may have moved. */
+  /** Notified when the client's head may have changed. */
   readonly news: Bell
   readonly aids: Aids
   readonly conditions: MasterConditions
   /** Number of the cluster's head, once there is a connection to the feed. */
   clusterHead: () => number | undefined
-  /** When a record of the feed was heard last, its own among them. */
+  /** When the last feed record was received, including this master's own. */
   heardMs: number
   /** Only `setPhase` changes it. */
   readonly phase: Phase
-  /** The client may stall, or has been asked to: beats say so whatever the phase is. */
+  /**
+   * True while a maintenance lease is held or requested. Heartbeats then report `maintaining` instead of the
+   * phase.
+   */
   maintaining: boolean
   /** The source of the state on which blocks are executed, once it is chosen. */
   source?: FrameSource
-  /** The client changes its state without a block (source/dev-client.ts). */
+  /** True if the client is a dev node, which can change its state without a block (source/dev-node.ts). */
   isForDevelopment: boolean
   /** The client's head as last seen. */
   clientHead?: BlockRef
-  /** When it was heard, in milliseconds since 1970. */
+  /** When `clientHead` was received, in Unix milliseconds. */
   clientHeadAtMs?: number
-  /** Where other clients reach it, once it has said so. */
+  /** The enode at which other clients reach this one, once it is known. */
   enode?: string
-  /** The last head that was dealt with: reached, or refused. */
+  /** The last head that was processed, whether it was reached or rejected. */
   settledHead?: BlockRef | undefined
   /** The chain's rules, once the feed is open. */
   rules?: FollowedRules
-  /** The unknown fork that the client has reached. */
+  /** The unsupported fork that the client has reached, if any. */
   refusedFork?: ScheduledFork | undefined
-  /** The dispute that stops the head. */
+  /** The dispute that is stalling the head, if any. */
   dispute?: DisputeReport | undefined
-  /** Sends a beat at once, if the feed is connected. */
+  /** Sends a heartbeat immediately, if the feed is connected. */
   beatNow: () => void
-  /** The link tells gateways the new standing of this master at once. */
+  /** Pushes this master's new status to gateways immediately. */
   standingChanged: () => void
-  /** Announces this master's shutdown, if the feed is connected. */
+  /**
+   * Waits until the last records, which announce the shutdown, are on the feed. Does nothing if the feed is
+   * not connected.
+   */
   farewell: () => Promise<void>
 }
 
 /** Changes the phase and announces it. `draining` is final: work that ends during the shutdown cannot undo it. */
 export function setPhase(session: Session, phase: Phase): void {
   if (phase === session.phase || session.phase === 'draining') return
-  session.parts.log.info('the phase of this master has changed', { from: session.phase, to: phase })
+  session.parts.log.info('master phase changed', { from: session.phase, to: phase })
   Object.assign(session, { phase })
-  session.beatNow() // the others' ranks depend on it
+  session.beatNow() // the other masters' ranks depend on it
 }
 
-/** A failure that may be over at the client's next head: it is away, slow, or contradicts itself for a moment. */
+/**
+ * Returns whether an error may be gone by the client's next head: the client is unreachable, slow or briefly
+ * inconsistent.
+ */
 export function isClientTrouble(thrown: unknown): boolean {
   return CLIENT_TROUBLE.has(faultCode(thrown) ?? '')
 }
 const CLIENT_TROUBLE: ReadonlySet<string> = new Set([
-  'chain/unknown-fork', // learned in the middle of a branch: the next attempt ends before it
+  'chain/unknown-fork', // discovered in the middle of a branch; the next attempt stops before it
   'master/client-lost',
   'master/client-timeout',
   'master/client-busy',

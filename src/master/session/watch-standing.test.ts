@@ -10,7 +10,7 @@ import { readyPage } from '#master/maintenance/maintenance-page.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 import { watchStanding } from './watch-standing.ts'
 
-/** A master that serves, whose client and feed are what the test says. */
+/** Creates a serving master whose client and feed the test controls. */
 function master() {
   const clock = createVirtualClock()
   const stop = new AbortController()
@@ -21,11 +21,16 @@ function master() {
   const seen = { client: 100, cluster: 100, connected: true, heard: true }
   const session = {
     options: { heartbeatMs: 500 },
-    parts: { clock, log, metrics, client: { connected: () => seen.connected, whyLost: () => 'refused' } },
+    parts: {
+      clock,
+      log,
+      metrics,
+      client: { connected: () => seen.connected, disconnectReason: () => 'refused' },
+    },
     conditions: createMasterConditions({ log, metrics }),
     phase: 'serving',
     maintaining: false,
-    heardMs: 0,
+    lastRecordAtMs: 0,
     clusterHead: () => seen.cluster,
     get clientHead() {
       return { number: seen.client, hash: '0x' as BlockHash }
@@ -46,7 +51,7 @@ function master() {
   return { clock, seen, lines, ready, pass, end: () => stop.abort() }
 }
 
-test('a master whose client lags or is away is not ready, and says each once', async () => {
+test('/ready is 503 while the client lags or is unreachable, and each change is logged once', async () => {
   const { seen, lines, ready, pass, end } = master()
   await pass(2_000)
   assert.equal(ready(), '200 ready')
@@ -60,24 +65,24 @@ test('a master whose client lags or is away is not ready, and says each once', a
   assert.equal(ready(), '200 ready')
   seen.connected = false
   await pass(20_000)
-  assert.match(ready(), /^503 the execution client does not answer/)
+  assert.match(ready(), /^503 the execution client is unreachable/)
   seen.connected = true
   await pass(1_000)
   assert.equal(lines.length, 4)
   end()
 })
 
-test('a master that does not read back its own beats says that the feed is silent, and its client can be asked', async () => {
+test('watchHealth reports a silent feed if no heartbeat is read back, and /ready stays 200', async () => {
   const { seen, lines, ready, pass, end } = master()
   await pass(2_000)
   seen.heard = false
   await pass(20_000)
-  assert.deepEqual(lines, ['the feed is silent: no record of any master comes'])
+  assert.deepEqual(lines, ['the feed is silent: no records from any master'])
   assert.equal(ready(), '200 ready')
   end()
 })
 
-test('a master that stood still blames neither the feed nor its client for that time', async () => {
+test('watchHealth does not count a pause of its own process against the feed or the client', async () => {
   const { clock, seen, lines, pass, end } = master()
   await pass(2_000)
   Object.assign(seen, { heard: false, cluster: 120 })

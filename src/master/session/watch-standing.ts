@@ -1,19 +1,21 @@
 /**
- * Watches a master's client and its feed: does the client answer, is it at the cluster's head, and does the master read back its own beats? A
- * client that is behind for a moment is not reported.
+ * Health checks of a master: whether its execution client is connected and at the cluster's head, and whether
+ * the feed still delivers records, such as the master's own heartbeats. A client that lags only briefly is
+ * not reported.
  */
 import { whyAway } from '#telemetry/condition-table.ts'
 import type { Session } from './session.ts'
 import { masterLimits } from '#master/limits.ts'
 
 /**
- * A client counts as behind if it lags the cluster's head by more. On a fast chain a reading can be that old.
+ * A client counts as behind if it lags the cluster's head by more blocks than this. On a fast chain a reading
+ * can be that stale.
  */
 export const BEHIND_BLOCKS_MAX = 3
 const SILENT_MS_MAX = masterLimits.feedSilenceTimeoutMs.value
 const BEHIND_MS_MAX = masterLimits.clientLagTimeoutMs.value
 
-/** Keeps checking until the signal is aborted. */
+/** Updates the health conditions once per heartbeat interval, until the signal is aborted. */
 export async function watchStanding(session: Session, signal: AbortSignal): Promise<void> {
   const { conditions, options, parts } = session
   const { client, clock } = parts
@@ -22,7 +24,7 @@ export async function watchStanding(session: Session, signal: AbortSignal): Prom
     const dueMs = clock.nowMs() + options.heartbeatMs
     await clock.sleep(options.heartbeatMs, signal).catch(() => {})
     if (signal.aborted) return
-    // A late check means that this process stood still, which is no fault of the feed or the client.
+    // A late check means that this process was paused, which is not the fault of the feed or the client.
     const lateMs = Math.max(0, clock.nowMs() - dueMs - options.heartbeatMs)
     session.heardMs = Math.min(clock.nowMs(), session.heardMs + lateMs)
     levelMs += lateMs
@@ -32,8 +34,8 @@ export async function watchStanding(session: Session, signal: AbortSignal): Prom
     if (behind <= BEHIND_BLOCKS_MAX) levelMs = clock.nowMs()
     const isBehind = clock.nowMs() - levelMs > BEHIND_MS_MAX
     conditions.set('master/client-behind', isBehind, { blocks: behind })
-    // Nothing is heard before the feed is connected, or while it is unreachable. Do not report silence as
-    // well.
+    // No records arrive before the feed is connected or while it is unreachable. Do not also report it as
+    // silent.
     if (session.clusterHead() === undefined || conditions.has('feed/away')) session.heardMs = clock.nowMs()
     conditions.set('feed/silent', clock.nowMs() - session.heardMs > SILENT_MS_MAX)
   }
@@ -43,7 +45,7 @@ function clientNumber({ clientHead }: Session): number {
   return clientHead?.number ?? 0
 }
 
-/** The text of `/ready` if it is 503; undefined if the client of this master can be asked. */
+/** Returns the body of a 503 response to `/ready`, or undefined if this master's client can receive calls. */
 export function whyNotReady({ phase, maintaining, conditions }: Session): string | undefined {
   if (maintaining) return 'the execution client of this master is under maintenance'
   return whyAway(conditions.all()) ?? (phase === 'serving' ? undefined : `this master is ${phase}`)

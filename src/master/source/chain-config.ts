@@ -1,6 +1,7 @@
 /**
- * The rules of a client's chain, kept up to date, because an upgraded client may schedule a further fork. The best source
- * is the client's own config. Without it, `eth_config` adds forks to the config of the feed, the genesis file or a public chain.
+ * Fetches the chain config from the execution client and keeps it current, because an upgraded client may
+ * schedule a new fork. The client's own config is preferred. Without it, forks reported by `eth_config` are
+ * added to the config of the feed, the genesis file or a public chain's preset.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
@@ -19,17 +20,21 @@ import { shownConfig } from './dev-client.ts'
 
 export interface ClientRules {
   readonly config: ChainConfig
-  /** The same as JSON, for an executor. */
+  /** The config as JSON, for the executor. */
   readonly text: string
-  /** False while it is the config of the start. */
+  /** False while this is still the initial config. */
   readonly isChanged: boolean
-  /** The forks after the feed's first block, for beats. */
+  /** The forks after the feed's first block, for heartbeats. */
   readonly forks: readonly ScheduledFork[]
 }
 
 export interface FollowedRules {
   now(): ClientRules
-  /** Asks the client. @throws those of ExecutionClient.ask */
+  /**
+   * Fetches the current rules from the client.
+   *
+   * @throws the errors of ExecutionClient.request
+   */
   refresh(): Promise<ClientRules>
 }
 
@@ -38,8 +43,8 @@ interface Start {
   readonly config: ChainConfig
   readonly base: Header
   /**
-   * What is taken from a client's own config. A genesis file stays as it is, and a development client has no
-   * forks.
+   * What to adopt from the client's own config. A genesis file only gains forks, and a dev node schedules
+   * none.
    */
   readonly takes: 'config' | 'forks' | 'nothing'
 }
@@ -47,8 +52,8 @@ interface Start {
 export function followRules(client: Pick<ExecutionClient, 'ask'>, start: Start, log: Logger): FollowedRules {
   const { config, base, takes } = start
   const trouble = logTrouble(log, {
-    says: 'the forks of the execution client cannot be read: a new one would come without a warning',
-    over: 'the forks of the execution client are read again',
+    says: 'cannot read fork schedule from execution client; a new fork would activate without warning',
+    over: 'fork schedule of execution client is readable again',
   })
   const isReported = !config.rulesAt(base.number, base.timestamp).set.forwarded.includes('eth_config')
   // Other chains schedule more than forks, such as the contracts that bor replaces.
@@ -66,7 +71,7 @@ export function followRules(client: Pick<ExecutionClient, 'ask'>, start: Start, 
         if (text !== heard) rules = read(own, report)
         heard = text
         if (own ?? report) trouble.over()
-        else trouble.met({ reason: 'it does not tell them: give its socket (--client ipc:PATH)' })
+        else trouble.met({ reason: 'the client does not expose it: connect over IPC (--client ipc:PATH)' })
       } catch (thrown) {
         if (!faultCode(thrown)?.startsWith('chain/')) throw thrown
         trouble.met({ reason: messageOf(thrown) })
@@ -77,7 +82,7 @@ export function followRules(client: Pick<ExecutionClient, 'ask'>, start: Start, 
 }
 
 function createReader({ config, base, takes }: Start) {
-  /** A report forgets a fork when the next one has come. */
+  /** Forks that have activated. `eth_config` omits a fork once the next one is active. */
   const settled = forksAfter(config.json, base)
   const reported = (...entries: unknown[]) =>
     reportedForks(entries, withForks(config, settled), base.timestamp)
@@ -91,9 +96,11 @@ function createReader({ config, base, takes }: Start) {
 }
 
 /**
- * The rules of a chain without its genesis file.
- * @param chain.isDev the client is for development (dev-client.ts)
- * @throws Fault master/no-chain-config, chain/unsupported-rules, chain/malformed, and those of ExecutionClient.ask
+ * Determines the chain config without a genesis file.
+ *
+ * @param chain.isDev whether the client is a dev node (dev-node.ts)
+ * @throws Fault master/no-chain-config, chain/unsupported-rules, chain/malformed, and the errors of
+ *   ExecutionClient.request
  */
 export async function fetchChainConfig(
   client: ExecutionClient,
@@ -106,12 +113,15 @@ export async function fetchChainConfig(
   if (config?.chainId === chainId) return config
   throw new Fault(
     'master/no-chain-config',
-    `the execution client does not say the rules of chain ${chainId} with genesis ${genesisHash}: give its socket (--client ipc:PATH), or the chain's genesis file (--genesis FILE)`,
+    `cannot read the config of chain ${chainId} with genesis ${genesisHash} from the execution client: connect over IPC (--client ipc:PATH), or pass the chain's genesis file (--genesis FILE)`,
     { chainId: String(chainId), genesis: genesisHash },
   )
 }
 
-/** geth and bor have it if `admin` is open, op-geth also if `debug` is. */
+/**
+ * Fetches the client's own config. geth and bor expose it in the `admin` namespace, and op-geth also in
+ * `debug`.
+ */
 async function ownConfig(client: Pick<ExecutionClient, 'ask'>): Promise<JsonObject | undefined> {
   const info = (await objectFrom(client, 'admin_nodeInfo')) as
     | { protocols?: { eth?: { config?: unknown } } }
@@ -120,7 +130,10 @@ async function ownConfig(client: Pick<ExecutionClient, 'ask'>): Promise<JsonObje
   return config === undefined ? objectFrom(client, 'debug_chainConfig') : jsonObject(config, 'config')
 }
 
-/** By a standard method, which clients offer on default flags. It can describe Ethereum's rules only. */
+/**
+ * Derives a config from `eth_config`, which clients serve with default flags. It can describe only Ethereum's
+ * rules.
+ */
 async function currentConfig(client: ExecutionClient): Promise<JsonObject | undefined> {
   const head = await objectFrom(client, 'eth_getBlockByNumber', ['latest', true])
   const [first] = Array.isArray(head?.['transactions']) ? (head['transactions'] as JsonObject[]) : []
@@ -129,7 +142,7 @@ async function currentConfig(client: ExecutionClient): Promise<JsonObject | unde
   const report = await objectFrom(client, 'eth_config')
   return report && reportedConfig(report)
 }
-/** 0x and Ethereum's 32 bytes. */
+/** The length of `0x` plus Ethereum's maximum of 32 bytes of extra data. */
 const EXTRA_DIGITS_MAX = 66
 
 async function objectFrom(

@@ -1,6 +1,6 @@
 /**
- * Chooses how to get the state that blocks read from a client: by witnesses if it has them, else by proofs of
- * single keys, which every geth offers. Access lists of blocks name these keys from Amsterdam on.
+ * Chooses how a stateless master fetches the state that a block reads. It prefers witnesses, and falls back
+ * to `eth_getProof`, which every geth serves. Since Amsterdam, block access lists name the keys to prove.
  */
 import { jsonBytes, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -18,7 +18,7 @@ import type { Way } from './source.ts'
 import { witnessWay } from './witness.ts'
 
 export interface WayParts extends ProofParts {
-  /** A connection of its own for witnesses, so that no light call waits behind megabytes. */
+  /** A dedicated connection for witnesses, so that small calls do not queue behind megabytes. */
   readonly heavy: ExecutionClient
   readonly log: Logger
 }
@@ -27,39 +27,45 @@ const NO_METHOD = -32601
 const NOBODY = `0x${'00'.repeat(20)}`
 
 /**
- * @param isDev the client is for development (dev-client.ts)
- * @throws Fault master/no-state, and those of ExecutionClient.ask
+ * Probes the client and returns the best strategy that it supports.
+ *
+ * @param isDev whether the client is a dev node (dev-node.ts)
+ * @throws Fault master/no-state, and the errors of ExecutionClient.request
  */
 export async function chooseWay(client: ExecutionClient, parts: WayParts, isDev: boolean): Promise<Way> {
   const { log, heavy } = parts
   if (isDev) {
-    log.info('blocks are executed on what the client says, because it is for development', {
+    log.info('execution client is a dev node; executing blocks on unproven state', {
       source: 'trace',
     })
     return wordWay(client, parts)
   }
   const noWitnesses = await whyNoWitness(client, heavy)
   if (noWitnesses === undefined) {
-    log.info('blocks are proven by witnesses of the client', { source: 'witness' })
+    log.info('verifying blocks with witnesses from execution client', { source: 'witness' })
     return witnessWay(client, { heavy, proofs: proofsWay(client, 'proofs', parts), clock: parts.clock, log })
   }
   const noProofs = await whyNoProofs(client)
   if (noProofs === undefined) {
     const why = `debug_executionWitness: ${noWitnesses}`
     const source = (await givesAccessLists({ client, engine: parts.engine })) ? 'bal' : 'proofs'
-    log.info('blocks are proven by eth_getProof, which costs the client more than witnesses', { source, why })
+    log.info('verifying blocks with eth_getProof, which loads execution client more than witnesses', {
+      source,
+      why,
+    })
     return proofsWay(client, source, parts)
   }
   throw new Fault(
     'master/no-state',
-    `the execution client offers neither debug_executionWitness (${noWitnesses}) nor eth_getProof (${noProofs}), and a master without --genesis needs one of them: give the client's socket (--client ipc:PATH), or start geth with --http.api eth,net,web3,debug`,
+    `the execution client supports neither debug_executionWitness (${noWitnesses}) nor eth_getProof (${noProofs}), and a master without --genesis needs one of them: connect over IPC (--client ipc:PATH), or start geth with --http.api eth,net,web3,debug`,
     { witness: noWitnesses, proofs: noProofs },
   )
 }
 
 /**
- * Undefined if it answers.
- * @throws Fault master/client-error if it has the method, and no witness at the moment
+ * Returns why the client cannot serve witnesses, or undefined if it can.
+ *
+ * @throws Fault master/client-error if it has the method but cannot produce a witness at the moment
  */
 async function whyNoWitness(client: ExecutionClient, heavy: ExecutionClient): Promise<string | undefined> {
   const head = await newest(client)
@@ -68,21 +74,23 @@ async function whyNoWitness(client: ExecutionClient, heavy: ExecutionClient): Pr
   // bor's method of this name takes no hash.
   if (outcome.error.code === NO_METHOD || outcome.error.code === CODE.invalidParams)
     return outcome.error.message
-  // The method is there. The genesis has no parent, so it has no witness.
+  // The method exists. The genesis block has no parent, and therefore no witness.
   if (head.number === 0 || outcome.error.code === CODE.tooLarge) return undefined
   const { error } = outcome
-  throw new Fault('master/client-error', `the execution client gave no witness: ${error.message}`, {
+  throw new Fault('master/client-error', `the execution client returned no witness: ${error.message}`, {
     ...error,
   })
 }
 
-/** Undefined if its proofs lead to the state root of its newest block. */
+/**
+ * Returns why `eth_getProof` is unusable, or undefined if its proofs lead to the latest block's state root.
+ */
 async function whyNoProofs(client: ExecutionClient): Promise<string | undefined> {
   const { hash } = await newest(client)
   const outcome = await client.ask('eth_getProof', [NOBODY, [], { blockHash: hash }])
   if ('error' in outcome) return outcome.error.message
   const header = await fetchHeader(client, hash)
-  if (header === undefined) return 'its newest block is gone'
+  if (header === undefined) return 'its latest block is no longer available'
   try {
     const [root] = jsonList(jsonObject(outcome.result, 'a proof')['accountProof'], 'accountProof')
     const found = root === undefined ? undefined : keccak256(jsonBytes(root, 'a node'))
@@ -101,6 +109,7 @@ async function givesAccessLists(from: ListingClient): Promise<boolean> {
 
 async function newest(client: ExecutionClient) {
   const head = await fetchRef(client, 'latest')
-  if (head === undefined) throw new Fault('master/client-error', 'the execution client has no newest block')
+  if (head === undefined)
+    throw new Fault('master/client-error', 'the execution client returned no latest block')
   return head
 }

@@ -1,6 +1,6 @@
 /**
- * Development clients (anvil, hardhat) do what no node of a chain does. They change state without a block,
- * and undo blocks that they have called final. They keep the state of all their blocks.
+ * Support for dev nodes (anvil, hardhat). Unlike real nodes, they can change state without a block and revert
+ * blocks that they reported as finalized. They keep the state of all their blocks.
  */
 
 import type { BlockRef } from '#chain/block/block-ref.ts'
@@ -9,23 +9,26 @@ import { jsonNumber, jsonObject, type JsonObject } from '#chain/codec/json-field
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
 
-/** Counts the leading zeros of 1 by an instruction that came with Osaka (EIP-7939), and returns them. */
+/** Bytecode that returns CLZ(1). It detects Osaka, which introduced that opcode (EIP-7939). */
 const COUNT_ZEROS = '0x60011e5f5260205ff3'
 
-/** Tests go back to their snapshots, at most by this many blocks. A new feed begins at this depth. */
+/** How far tests may revert to their snapshots. A new feed starts at this depth. */
 const BLOCKS_BELOW = 256
 
-/** @param version web3_clientVersion */
+/** Returns whether a `web3_clientVersion` string belongs to anvil or hardhat. */
 export function isForDevelopment(version: string): boolean {
   return /^(anvil|HardhatNetwork)\//.test(version)
 }
 
-/** True if the client's finalized block is so deep that the user will not revert below it. */
+/** Returns whether the client's finalized block is so deep that the user will not revert below it. */
 export function isOutOfReach(finalized: BlockRef | undefined, head: BlockRef | undefined): boolean {
   return finalized !== undefined && head !== undefined && head.number - finalized.number >= BLOCKS_BELOW
 }
 
-/** hardhat does not report its rules. Its newest block and its EVM show them. Undefined for rules from before Cancun. */
+/**
+ * Infers the chain config from the latest header and the EVM's behaviour, because hardhat does not report it.
+ * Returns undefined for forks before Cancun.
+ */
 export async function shownConfig(client: ExecutionClient, chainId: bigint): Promise<JsonObject | undefined> {
   const head = await fetchRef(client, 'latest')
   const header = head && (await fetchHeaderAt(client, head.number))
@@ -40,8 +43,8 @@ export async function shownConfig(client: ExecutionClient, chainId: bigint): Pro
 }
 
 /**
- * Number of the block where a new feed begins. The client may continue another chain from some block on (`--fork-url`). Older ones are not its
- * own, and each question about them goes to a distant node.
+ * Returns the number of the block at which a new feed starts. It is never below the fork point of a node that
+ * forks another chain (`--fork-url`), because every request for an older block goes to the remote node.
  */
 export async function devBase(client: ExecutionClient, head: number): Promise<number> {
   for (const [method, key] of [

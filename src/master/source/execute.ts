@@ -1,7 +1,7 @@
 /**
- * The source of a master that has executed every block since the genesis, on a store of its own. A
- * development client changes its state without a block. Once a block does not fit the local state, such a
- * client is asked for the state that its blocks read.
+ * The `execute` source: the master executes every block since genesis on its own store. A dev node can change
+ * its state without a block. Once a block of a dev node fails on the local state, the master fetches the
+ * state for each block from that node instead.
  */
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { refOf } from '#chain/block/frame.ts'
@@ -22,6 +22,7 @@ import { wordWay } from './proofs/word-way.ts'
 import type { KnownChain, Source } from './source.ts'
 import { type FollowedRules, followRules } from './chain-config.ts'
 
+/** Creates the source of a master that has its own store, initialised from `genesis`. */
 export function executeSource(genesis: Genesis, parts: Omit<RoundParts, 'executor'>): Source {
   return {
     async identify(client) {
@@ -79,7 +80,7 @@ function ownOrTold(client: ExecutionClient, parts: Omit<RoundParts, 'executor'>)
       if (again === 'gap' || 'refusal' in again || hasChanged) return again
       hasChanged = true
       parts.log.warn(
-        'the client for development has changed its state without a block: from now on its blocks are executed on the state that it tells',
+        'dev node changed its state without a block; executing further blocks on the state that it reports',
         { block: number, field: outcome.refusal.field },
       )
       return again
@@ -87,7 +88,11 @@ function ownOrTold(client: ExecutionClient, parts: Omit<RoundParts, 'executor'>)
   }
 }
 
-/** @param baseHeader the client's block 0, which may differ from the file's (see `identify`) */
+/**
+ * Returns the functions that create and accept a feed that starts at genesis.
+ *
+ * @param baseHeader the client's block 0, which may differ from the file's (see `identify`)
+ */
 export function feedFromGenesis(
   genesis: Genesis,
   baseHeader: Header,
@@ -109,14 +114,16 @@ export function feedFromGenesis(
       const { number } = feed.base
       if (feed.living !== undefined)
         throw foreign(
-          `the feed begins at block ${number}, not at the genesis: start this master without --genesis`,
+          `the feed starts at block ${number}, not at genesis: start this master without --genesis`,
           {
             base: number,
           },
         )
       refuseOtherChain(feed, own)
       if (feed.base.hash !== own.base.hash)
-        throw foreign('the feed does not begin at the genesis: start without --genesis', { base: number })
+        throw foreign('the feed does not start at genesis: start this master without --genesis', {
+          base: number,
+        })
     },
   }
 }

@@ -1,15 +1,19 @@
-/** Refuses a feed that another chain began. */
+/** Checks that a feed belongs to this master's chain. */
 import { Fault } from '#lib/fault.ts'
 import type { Generation } from '#feed/records/records.ts'
 
 type Own = Pick<Generation, 'chainId' | 'genesisHash'> & Partial<Pick<Generation, 'baseStateRoot'>>
 
-/** @throws Fault master/foreign-generation */
+/**
+ * Compares the feed's chain ID, genesis hash and base state root with the master's own.
+ *
+ * @throws Fault master/foreign-generation on a mismatch
+ */
 export function refuseOtherChain(feed: Generation, own: Own): void {
   for (const field of ['chainId', 'genesisHash', 'baseStateRoot'] as const) {
     if (own[field] === undefined || feed[field] === own[field]) continue
     throw foreign(
-      `the feed belongs to ${field} ${feed[field]}, this master's client to ${own[field]}: give this chain a feed of its own`,
+      `the feed has ${field} ${feed[field]}, but this master's execution client has ${own[field]}: use a separate feed for each chain`,
       { field, feed: String(feed[field]), own: String(own[field]) },
     )
   }

@@ -1,20 +1,30 @@
-/** Which states a client still keeps. */
+/**
+ * Determines which historical states the execution client still retains, to distinguish a gap from a
+ * transient error.
+ */
 import { jsonNumber, jsonObject } from '#chain/codec/json-fields.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 
-/** geth keeps the states of this many newest blocks on default flags. */
+/** Number of recent states that geth retains with default flags. */
 const KEPT_STATES = 128
 
-/** Numbers of blocks. An archive with geth's path scheme has the values of all blocks, and only the usual tries. */
+/** Block numbers. A path-scheme archive node has the values of all blocks, but only the recent tries. */
 interface Oldest {
   readonly withValues: number
-  /** A guess where it is the higher one: a client may give witnesses further back than `eth_getProof`. */
+  /**
+   * An estimate if it is the higher of the two, because a client may serve witnesses further back than
+   * `eth_getProof`.
+   */
   readonly provable: number
 }
 
-/** The oldest states that the client keeps. @throws those of ExecutionClient.ask */
+/**
+ * Returns the oldest states that the client retains, from `eth_capabilities` or else from geth's default.
+ *
+ * @throws the errors of ExecutionClient.request
+ */
 export async function oldestStates(client: ExecutionClient, head: number): Promise<Oldest> {
   const usual = Math.max(0, head + 1 - KEPT_STATES)
   const unsaid = { withValues: usual, provable: usual }
@@ -32,7 +42,10 @@ export async function oldestStates(client: ExecutionClient, head: number): Promi
   }
 }
 
-/** The result of `read`, or `gap` if it fails because the client no longer has the state for block `next`. */
+/**
+ * Returns the result of `read`, or `gap` if it fails because the client has pruned the parent state of block
+ * `next`.
+ */
 export async function orGap<T>(
   next: number,
   client: ExecutionClient,
@@ -47,7 +60,11 @@ export async function orGap<T>(
   }
 }
 
-/** What the client no longer has of the state for block `next`. @throws those of ExecutionClient.ask */
+/**
+ * Returns how much of the parent state of block `next` the client has pruned.
+ *
+ * @throws the errors of ExecutionClient.request
+ */
 export async function lacksFor(next: number, client: ExecutionClient): Promise<'nothing' | 'tries' | 'all'> {
   const head = await fetchRef(client, 'latest')
   const { withValues, provable } = await oldestStates(client, head?.number ?? 0)

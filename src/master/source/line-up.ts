@@ -1,6 +1,7 @@
 /**
- * Undoes blocks of the store that are not whole on the feed. A master commits a block before it publishes it, so after a crash the store may
- * be ahead of the feed. The undone blocks are executed and published again. Parents are published before children, so the search ends at the
+ * Crash recovery for the master's store: undoes blocks whose frames are not complete on the feed. A master
+ * commits a block before publishing it, so after a crash the store may be ahead of the feed. The undone
+ * blocks are executed and published again. Parents are published before children, so the search stops at the
  * first block that the feed has.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'

@@ -1,7 +1,7 @@
 /**
- * The block of a running client at which a new feed begins, or continues after a gap. Masters need the state
- * of the base once, to execute the next block. A client keeps only the states of its newest blocks, so the
- * base is its finalized block, or a newer one.
+ * Chooses the start block: the block of a running node at which a new feed starts, or continues after a gap.
+ * Masters need its state once, to execute its child. Nodes retain only recent states, so the start block is
+ * the finalized block or a newer one.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
@@ -17,11 +17,11 @@ import { oldestStates } from './kept-states.ts'
 
 /** BLOCKHASH reads this far back. */
 const HASHES_BELOW = 256
-/** Depth of the base if nothing is finalized: no common reorganisation is deeper. */
+/** Depth of the start block if nothing is finalized. Ordinary reorgs are not deeper. */
 const SETTLED_BLOCKS = 64
 /**
- * Blocks that the client may add before the state of the base is read. It is fewer if the client keeps few
- * states.
+ * Margin for blocks that the client may import before the start block's state is read. It is smaller if the
+ * client retains few states.
  */
 const SPARE_BLOCKS = 16
 const SPARE_SHARE = 1 / 8
@@ -30,13 +30,15 @@ export interface LivingChain {
   readonly chainId: bigint
   readonly genesisHash: BlockHash
   readonly chainConfig: string
-  /** The client is for development (dev-client.ts). */
+  /** True if the client is a dev node (dev-node.ts). */
   readonly isDev: boolean
 }
 
 /**
- * @throws Fault master/client-garbled if the client's chain changes meanwhile, and those of
- * ExecutionClient.call
+ * Chooses a start block and builds the generation record of an attached feed.
+ *
+ * @throws Fault master/client-garbled if the client's chain changes meanwhile, and the errors of
+ *   ExecutionClient.call
  */
 export async function newLivingFeed(
   client: ExecutionClient,
@@ -46,9 +48,9 @@ export async function newLivingFeed(
 ): Promise<Generation> {
   const tags = isDev ? ['latest'] : ['latest', 'safe', 'finalized']
   const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
-  if (head === undefined) throw changed('it has no newest block')
+  if (head === undefined) throw changed('it has no latest block')
   const { number, why } = isDev
-    ? { number: await devBase(client, head.number), why: 'the client is for development' }
+    ? { number: await devBase(client, head.number), why: 'the client is a dev node' }
     : chooseBase({
         ...{ head: head.number, finalized: finalized?.number },
         oldest: (await oldestStates(client, head.number)).provable,
@@ -57,7 +59,7 @@ export async function newLivingFeed(
   const base = await fetchHeaderAt(client, number)
   if (base === undefined) throw changed(`it has no block ${number}`)
   const hashesBelow = await fetchHashesBelow(client, base, isDev ? 1 : HASHES_BELOW)
-  log.info('a block of the client was chosen as the base of the feed', {
+  log.info('chose start block for the feed', {
     block: number,
     hash: base.hash,
     why,
@@ -70,7 +72,7 @@ export async function newLivingFeed(
   }
 }
 
-/** Of those that are on the client's chain. */
+/** Returns the numbers of those blocks that are canonical on the client. */
 async function numbersOf(client: ExecutionClient, hashes: readonly BlockHash[]): Promise<number[]> {
   const numbers: number[] = []
   for (const hash of hashes) {
@@ -82,9 +84,10 @@ async function numbersOf(client: ExecutionClient, hashes: readonly BlockHash[]):
 }
 
 /**
- * Masters that must agree would never name one block if their clients keep different states, or if one always
- * trails. So all take the highest block that was proposed and that they can use.
- * @param numbers.oldest the oldest state that the client keeps
+ * Picks the number of the start block. Masters that must agree would never converge if their clients retained
+ * different states or one always lagged, so each picks the highest proposed block that it can use.
+ *
+ * @param numbers.oldest the oldest state that the client retains
  */
 export function chooseBase(numbers: {
   readonly head: number
@@ -95,36 +98,36 @@ export function chooseBase(numbers: {
   const { head, finalized, oldest, proposed = [] } = numbers
   const spare = Math.min(SPARE_BLOCKS, Math.ceil((head - oldest) * SPARE_SHARE))
   const lowest = oldest === 0 ? 0 : oldest + spare
-  // One client cannot make the others begin at a block that may still be reorganised.
+  // One client must not make the others start at a block that may still reorg.
   const highest = Math.max(head - SETTLED_BLOCKS / 2, finalized ?? 0, lowest)
   const usable = proposed.filter((number) => number >= lowest && number <= highest)
   if (usable.length > 0) return { number: Math.max(...usable), why: 'a master has proposed it' }
   if (finalized !== undefined && finalized >= lowest) return { number: finalized, why: 'it is finalized' }
   const why =
-    finalized === undefined
-      ? 'nothing is finalized'
-      : `the state of the finalized block ${finalized} is not kept`
+    finalized === undefined ? 'nothing is finalized' : `the state of finalized block ${finalized} is pruned`
   return { number: Math.max(head - SETTLED_BLOCKS, lowest, 0), why }
 }
 
-/** In ascending order, each proven by the parent link of the next. */
+/**
+ * Fetches up to `max` ancestor hashes of `base` in ascending order, each verified by its child's parent hash.
+ */
 async function fetchHashesBelow(client: ExecutionClient, base: Header, max: number): Promise<Uint8Array> {
   const count = Math.min(base.number, max)
   const numbers = Array.from({ length: Math.max(0, count - 1) }, (_, i) => base.number - 1 - i)
   const older = await Promise.all(numbers.map((number) => fetchHeaderAt(client, number)))
   const hashes: BlockHash[] = count === 0 ? [] : [base.parentHash]
   for (const header of older) {
-    if (header === undefined) break // a client may have dropped old blocks
+    if (header === undefined) break // the client may have pruned old blocks
     if (header.hash !== hashes.at(-1)) throw changed(`block ${header.number} is not the parent of the next`)
     hashes.push(header.parentHash)
   }
   return concatBytes(...hashes.reverse().map(fromHex))
 }
 
-/** A fault after which the caller retries. */
+/** Creates a fault that makes the caller retry. */
 function changed(what: string): Fault {
   return new Fault(
     'master/client-garbled',
-    `the execution client's chain is not whole at the moment: ${what}`,
+    `the execution client's chain is temporarily inconsistent: ${what}`,
   )
 }

@@ -22,7 +22,7 @@ import { livingSource } from './living.ts'
 
 const KEPT_STATES = 128
 const CONFIG = { chainId: 31_337, homesteadBlock: 0, terminalTotalDifficulty: 0, shanghaiTime: 0 }
-/** Each block's trie begins with it. */
+/** The root node of each block's trie. */
 const ROOT_NODE = '0xc20102'
 const WITNESS = { state: ['0x80'], codes: ['0x00'], headers: [], keys: null }
 
@@ -34,7 +34,7 @@ function emptyBlock(header: Header | undefined): unknown {
     : blockJson({ header, size: 0, transactions: [], senders: [], ommers: [] }, 'full')
 }
 
-/** A geth whose chain ends at `head`. `other` replaces answers. */
+/** Creates a fake geth whose chain ends at `head`. `other` overrides its responses. */
 function living({ head, finalized }: { head: number; finalized?: number }, other: Answers = {}) {
   const chain = createChainBuilder()
   const headers: Header[] = [chain.genesis.header]
@@ -80,13 +80,13 @@ function living({ head, finalized }: { head: number; finalized?: number }, other
     connected: () => true,
     run: () => assert.fail('it is connected'),
   }
-  const brief = { ask: async () => [] }
+  const brief = { request: async () => [] }
   const clock = createVirtualClock()
   const source = livingSource({ heavy: client, brief, clock, log: silent })
   return { client, headers, clock, identify: () => source.identify(client) }
 }
 
-test('after a gap a master takes the highest base that was proposed, if it is settled and its state is kept', async () => {
+test('newFeed picks the highest proposed start block that is deep enough and whose state is retained', async () => {
   const { identify, headers } = living({ head: 300 })
   const chain = await identify()
   const chosen = async (...numbers: number[]) =>
@@ -99,20 +99,20 @@ async function newFeed(client: ReturnType<typeof living>): Promise<Generation> {
   return (await client.identify()).newFeed()
 }
 
-/** The chain after its master has begun a feed. */
+/** Returns the chain after its master has created a feed. */
 async function opened(client: ReturnType<typeof living>) {
   const [chain, body] = [await client.identify(), await newFeed(client)]
   const readBack = { canonical: () => [body.base], base: () => body, generation: () => ({ body }) }
   await chain.open(
     { readBack } as unknown as OpenFeed,
-    { ask: async () => body.base } as unknown as ExecutorDoor,
+    { request: async () => body.base } as unknown as ExecutorDoor,
   )
   return chain
 }
 
 const noMethod = (): RpcOutcome => ({ error: { code: -32601, message: 'the method does not exist' } })
 
-test("a new feed begins at the client's finalized block, and has the hashes below it", async () => {
+test("newFeed starts at the client's finalized block and includes its ancestor hashes", async () => {
   const client = living({ head: 400, finalized: 310 })
   const { base, baseStateRoot, living: said, networkId } = await newFeed(client)
   const header = client.headers[310]
@@ -126,7 +126,7 @@ test("a new feed begins at the client's finalized block, and has the hashes belo
   assert.equal(toHex(said.hashesBelow), `0x${below.join('')}`)
 })
 
-test('a new feed begins 64 blocks below the head where nothing is finalized, or its state is gone', async () => {
+test('newFeed starts 64 blocks below the head if nothing is finalized or the finalized state is pruned', async () => {
   assert.equal((await newFeed(living({ head: 200 }))).base.number, 136)
   assert.equal((await newFeed(living({ head: 300, finalized: 180 }))).base.number, 236)
   const young = await newFeed(living({ head: 20 }))
@@ -134,19 +134,19 @@ test('a new feed begins 64 blocks below the head where nothing is finalized, or 
   assert.equal(young.living?.hashesBelow.length, 0)
 })
 
-test('a client that keeps few states gets a base whose state stays for a while', async () => {
+test('newFeed leaves a margin if the client retains few states', async () => {
   const eth_capabilities = () => ({ result: { state: { oldestBlock: '0x12c' } } }) // 300
   assert.equal((await newFeed(living({ head: 330, finalized: 290 }, { eth_capabilities }))).base.number, 304)
 })
 
-test('a chain that changes while its hashes are read is read again', async () => {
+test('newFeed fails with a retryable error if the chain changes while its hashes are read', async () => {
   const client = living({ head: 100 })
   const { newFeed: begin } = await client.identify()
   client.headers[20] = createChainBuilder({ number: 20 }).genesis.header
   await assert.rejects(begin(), { code: 'master/client-garbled', message: /block 20 is not the parent/ })
 })
 
-test('a client without state or without the rules of its chain is refused with what to do', async () => {
+test('identify names the remedy if the client serves no state or no chain config', async () => {
   const nothing = { debug_executionWitness: noMethod, eth_getProof: noMethod }
   await assert.rejects(living({ head: 5 }, nothing).identify(), {
     code: 'master/no-state',
@@ -162,7 +162,7 @@ test('a client without state or without the rules of its chain is refused with w
   })
 })
 
-test('a client without witnesses gives proofs, if they lead to the state root of its newest block', async () => {
+test('identify falls back to proofs without witnesses, if they lead to the latest state root', async () => {
   const proof = (node: string) => () => ({ result: { accountProof: [node] } })
   const byNode = (node: string): Answers => ({ debug_executionWitness: noMethod, eth_getProof: proof(node) })
   assert.equal((await living({ head: 5 }).identify()).source, 'witness')
@@ -174,7 +174,7 @@ test('a client without witnesses gives proofs, if they lead to the state root of
 })
 
 for (const trouble of ['too large', 'too slow', 'refused'])
-  test(`a block whose witness is ${trouble} comes with proofs`, async () => {
+  test(`fetch falls back to proofs if the witness is ${trouble}`, async () => {
     let now = 'too large'
     const proof = { accountProof: [ROOT_NODE], storageProof: [], codeHash: `0x${'00'.repeat(32)}` }
     const noWitness = (): RpcOutcome => {
@@ -194,7 +194,7 @@ for (const trouble of ['too large', 'too slow', 'refused'])
     assert.deepEqual(fetched.witness?.state, [fromHex(ROOT_NODE)])
   })
 
-test('beside a client for development a feed begins deeper, in the blocks of its own, and nothing is final', async () => {
+test('newFeed on a dev node starts deeper, not below its fork point, and finalizes nothing', async () => {
   const others: Answers = {
     web3_clientVersion: () => ({ result: 'HardhatNetwork/3.18.0' }),
     admin_nodeInfo: noMethod,
@@ -215,11 +215,11 @@ test('beside a client for development a feed begins deeper, in the blocks of its
   assert.equal((await begin(380)).base.number, 380)
 })
 
-test('a feed of another chain, of another branch or from the genesis is refused', async () => {
+test('accept rejects a feed of another chain or branch, or one that starts at genesis', async () => {
   const client = living({ head: 200 })
   const [chain, feed] = [await client.identify(), await newFeed(client)]
   await chain.accept(feed)
-  await chain.accept({ ...feed, base: { ...feed.base, number: 1_000 } }) // the client is not there yet
+  await chain.accept({ ...feed, base: { ...feed.base, number: 1_000 } }) // the client has not reached that block yet
   const foreign: Partial<Generation>[] = [
     { chainId: 1n },
     { genesisHash: feed.base.hash },
@@ -231,7 +231,7 @@ test('a feed of another chain, of another branch or from the genesis is refused'
   await assert.rejects(chain.accept(fromGenesis), { message: /--genesis FILE/ })
 })
 
-test('a block comes with its witness, and one whose state is gone is a gap', async () => {
+test('fetch returns a block with its witness, or a gap if its state is pruned', async () => {
   const client = living({ head: 300 })
   const chain = await opened(client)
   const hash = (number: number) => client.headers[number]?.hash ?? assert.fail()
@@ -243,14 +243,14 @@ test('a block comes with its witness, and one whose state is gone is a gap', asy
   assert.equal(await chain.fetch(`0x${'ab'.repeat(32)}` as BlockHash), undefined)
 })
 
-test('an error of the client is a gap only if the client no longer keeps the state', async () => {
+test('orGap treats a client error as a gap only if the state is pruned', async () => {
   const { client } = living({ head: 300 })
   const read = () => Promise.reject(new Fault('master/client-error', 'eth_getProof failed'))
   await assert.rejects(orGap(174, client, read), { code: 'master/client-error' })
   assert.equal(await orGap(173, client, read), 'gap')
 })
 
-test('an archive that has old values without their tries has a gap, once it keeps refusing a witness', async () => {
+test('fetch reports a gap once an archive node without old tries keeps rejecting a witness', async () => {
   const eth_capabilities = () => ({
     result: { state: { oldestBlock: '0x0' }, stateproofs: { oldestBlock: '0xad' } }, // 173
   })
@@ -262,7 +262,7 @@ test('an archive that has old values without their tries has a gap, once it keep
   assert.equal((await newFeed(client)).base.number, 236)
 })
 
-test('a client that was upgraded tells a new fork with the next block, also one that is too new for this release', async () => {
+test('fetch picks up a fork that an upgraded client schedules, even an unsupported one', async () => {
   let config: object = CONFIG
   const client = living(
     { head: 10 },
@@ -286,12 +286,12 @@ test('a client that was upgraded tells a new fork with the next block, also one 
   await assert.rejects(chain.newFeed(), { code: 'chain/unsupported-rules', message: /unheardOfBlock 9/ })
 })
 
-test("the executor begins at the end of the cluster's chain, and again where others have gone further", async () => {
+test("the executor opens at the end of the cluster's chain, and reopens where other masters have advanced it", async () => {
   const client = living({ head: 200 })
   const [chain, generation] = [await client.identify(), await newFeed(client)]
   const starts: LivingStart[] = []
   const executor = {
-    async ask(_kind: string, { living: start }: { living: LivingStart }) {
+    async request(_kind: string, { statelessStart: start }: { statelessStart: LivingStart }) {
       starts.push(start)
       return start.chain.at(-1)
     },

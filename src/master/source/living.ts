@@ -1,7 +1,7 @@
 /**
- * The source of a master without a store. For each block its client gives the part of the parent state that
- * the block reads. So a master can begin at any block whose state the client keeps, and continues at the end
- * of the feed.
+ * The source of a stateless master, which has no store. For each block, the execution client supplies the
+ * part of the parent state that the block reads. Such a master can start at any block whose state the client
+ * retains, and resumes at the end of the feed.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
@@ -24,9 +24,13 @@ import { configText, describeFork, configUpTo } from '#chain/fork/later-forks.ts
 import { type ChainConfig, hasReached } from '#chain/fork/rules.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 
-/** Blocks that the executor knows by hash: as deep as the walk goes. */
+/** Block hashes passed to the executor: as deep as the chain walker goes. */
 const CHAIN_BLOCKS_MAX = masterLimits.reorgDepthMax.value
 
+/**
+ * Creates the source of a master without a store. It chooses a state strategy when it identifies the client.
+ * With `fetchReplicaState`, it fills gaps from a replica's state.
+ */
 export function livingSource(parts: WayParts & { readonly askReplicas?: AskReplicas | undefined }): Source {
   const { log, askReplicas } = parts
   return {
@@ -43,7 +47,7 @@ export function livingSource(parts: WayParts & { readonly askReplicas?: AskRepli
       const said = await fetchChainConfig(client, chain)
       let followed: FollowedRules | undefined
       const follow = (): FollowedRules => {
-        assert(opened !== undefined, 'the rules are followed from the base of an open feed')
+        assert(opened !== undefined, 'the feed is opened before the rules are tracked')
         followed ??= followRules(client, startOf(opened, said, isDev), log)
         return followed
       }
@@ -78,30 +82,44 @@ export function livingSource(parts: WayParts & { readonly askReplicas?: AskRepli
   }
 }
 
-/** @throws Fault chain/unsupported-rules if the client is past a fork that this release does not know */
+/**
+ * Returns the chain config for a new feed, as JSON.
+ *
+ * @throws Fault chain/unsupported-rules if the client is past a fork that this release does not support
+ */
 async function firstConfig(
   client: ExecutionClient,
   chain: Parameters<typeof fetchChainConfig>[1],
 ): Promise<string> {
   const [config, head] = await Promise.all([fetchChainConfig(client, chain), fetchHead(client)])
-  if (head === undefined) throw new Fault('master/client-error', 'the execution client has no newest block')
+  if (head === undefined)
+    throw new Fault('master/client-error', 'the execution client returned no latest block')
   const passed = config.unknownForks.find((fork) => hasReached(head, fork))
   if (passed === undefined) return configText(configUpTo(config.json, head))
   throw new Fault(
     'chain/unsupported-rules',
-    `the chain is past a fork that this release does not know (${describeFork(passed)}): upgrade drover`,
+    `the chain is past a fork that this release does not support (${describeFork(passed)}): upgrade drover`,
     { key: passed.key },
   )
 }
 
-/** @param said the config at this master's start. One from `eth_config` is wrong for blocks before the current fork. */
+/**
+ * Returns the initial state of the rules tracker.
+ *
+ * @param clientConfig the config at this master's startup. One from `eth_config` is wrong for blocks before
+ *   the current fork.
+ */
 function startOf({ readBack }: OpenFeed, said: ChainConfig, isDev: boolean) {
   const { baseHeader, living } = readBack.generation()?.body ?? readBack.base()
   const config = 'reportedSince' in said.json && living && !isDev ? parseConfigText(living.chainConfig) : said
   return { config, base: headerFromRlp(baseHeader), takes: isDev ? 'nothing' : 'config' } as const
 }
 
-/** @throws Fault master/foreign-generation, and those of ExecutionClient.ask */
+/**
+ * Checks that the feed is attached, and that its start block is on the client's chain.
+ *
+ * @throws Fault master/foreign-generation, and the errors of ExecutionClient.request
+ */
 async function accept(
   feed: Generation,
   chain: Pick<Generation, 'chainId' | 'genesisHash'>,
@@ -110,18 +128,21 @@ async function accept(
   refuseOtherChain(feed, chain)
   const { base, living } = feed
   if (living === undefined)
-    throw foreign("the feed begins at the genesis: give this master the chain's file (--genesis FILE)", {})
+    throw foreign(
+      "the feed starts at genesis: pass the chain's genesis file to this master (--genesis FILE)",
+      {},
+    )
   const own = await fetchRef(client, base.number)
   if (own === undefined || own.hash === base.hash) return
   throw foreign(
-    `the feed begins at block ${describeBlock(base)}, and the execution client has ${own.hash} there: it is on another branch`,
+    `the feed starts at block ${describeBlock(base)}, but the execution client has ${own.hash} at that height: it is on another branch`,
     { base: base.hash, own: own.hash },
   )
 }
 
 /**
- * The executor begins at the newest block of the cluster's chain, at most at number `upTo`. It gets the rules that the client has now. Those on
- * the feed are as old as the feed, and may lack a later fork.
+ * Opens the executor at the newest block of the cluster's chain, at most at `upTo`. It passes the client's
+ * current config, because the one on the feed is as old as the feed and may lack a later fork.
  */
 function open(
   { identity, readBack }: OpenFeed,

@@ -1,8 +1,11 @@
-/** The id of the network that a client belongs to. It is an option of the client, and may differ from the chain id. */
+/**
+ * Fetches the execution client's network ID (`net_version`). It is a client option, and may differ from the
+ * chain ID.
+ */
 import type { Generation } from '#feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 
-/** The first record of a new feed with the client's own answer to net_version, if it gives a number. */
+/** Adds the client's `net_version` to a new feed's generation record, if it is a number. */
 export async function withNetworkId(feed: Generation, client: ExecutionClient): Promise<Generation> {
   const outcome = await client.ask('net_version', [])
   const said = 'error' in outcome ? '' : String(outcome.result)

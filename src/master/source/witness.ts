@@ -1,8 +1,8 @@
 /**
- * Fetches the state that blocks read as witnesses: the client gives the part of the state before a block in
- * one answer (`debug_executionWitness`). A block that reads many large contracts has a witness over the limit
- * of an answer. It is proven by many small answers instead. Such answers also complete a witness: op-geth's
- * do not prove that an account is absent.
+ * State strategy that fetches the state that a block reads as a single witness (`debug_executionWitness`). It
+ * falls back to `eth_getProof` if the witness exceeds the response limit, as for a block that reads many
+ * large contracts. Proofs also complete a partial witness: op-geth's witnesses do not prove that an account
+ * is absent.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
@@ -17,14 +17,17 @@ import { executeWhole } from '#master/execute/messages.ts'
 import { lacksFor } from './kept-states.ts'
 import type { Way } from './source.ts'
 
-/** A gap skips blocks for good. So a client that has a block's old values must refuse its witness for this long. */
+/**
+ * A gap skips blocks permanently, so a client that still has a block's old values must reject its witness for
+ * this long first.
+ */
 const GAP_AFTER_MS = 15_000
 const REFUSED_BLOCKS_MAX = 1_024
 
 export interface WitnessParts {
-  /** A connection of its own for witnesses, so that no light call waits behind megabytes. */
+  /** A dedicated connection for witnesses, so that small calls do not queue behind megabytes. */
   readonly heavy: ExecutionClient
-  /** For blocks whose witness is refused, too large, too slow or incomplete. */
+  /** The fallback for blocks whose witness is rejected, too large, too slow or incomplete. */
   readonly proofs: Way
   readonly clock: Clock
   readonly log: Logger
@@ -37,11 +40,11 @@ export function witnessWay(client: ExecutionClient, { heavy, proofs, clock, log 
     const sinceMs = firstRefusedMs.get(hash) ?? clock.nowMs()
     firstRefusedMs.set(hash, sinceMs)
     if (clock.nowMs() - sinceMs >= GAP_AFTER_MS) return 'gap'
-    throw new Fault('master/client-error', `the execution client gave no witness: ${reason}`)
+    throw new Fault('master/client-error', `the execution client returned no witness: ${reason}`)
   }
   const noWitness = logTrouble(log, {
-    says: 'the client gives no witness of a block: the block is proven by eth_getProof',
-    over: 'the client gives witnesses again',
+    says: 'execution client returned no witness for a block; falling back to eth_getProof',
+    over: 'execution client serves witnesses again',
   })
   return {
     source: 'witness',
@@ -60,7 +63,7 @@ export function witnessWay(client: ExecutionClient, { heavy, proofs, clock, log 
         const lacks = await lacksFor(block.header.number, client)
         if (lacks !== 'nothing') return lacks === 'all' ? 'gap' : gapIfLasting(hash, outcome.error.message)
       }
-      noWitness.met({ block: block.header.number, reason: outcome?.error.message ?? 'it is too slow' })
+      noWitness.met({ block: block.header.number, reason: outcome?.error.message ?? 'the request timed out' })
       return proofs.fetch(hash)
     },
     async execute(fetched, executor) {
@@ -68,7 +71,7 @@ export function witnessWay(client: ExecutionClient, { heavy, proofs, clock, log 
       const outcome = await executeWhole({ ...fetched, mayBeTold: true }, executor)
       if (!('refusal' in outcome) || outcome.refusal.field !== 'witness') return outcome
       const { block, expected } = outcome.refusal
-      log.debug('a witness is completed by eth_getProof', { block: block.number, lacks: expected })
+      log.debug('completing witness with eth_getProof', { block: block.number, lacks: expected })
       return proofs.execute({ ...fetched, source: 'proofs' }, executor)
     },
   }

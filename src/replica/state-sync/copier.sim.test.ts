@@ -1,7 +1,7 @@
 /**
- * Copiers beside a chain that continues, in virtual time. After every block, each key of each replica is
- * either missing or right. `npm run sim -- --mutants` plants a fault for each rule of the copy, and these
- * tests must object. SEEDS=100 runs more seeds.
+ * Runs state syncers against a growing chain in virtual time. After every block, each key of each replica
+ * must be either missing or correct. `npm run sim -- --mutants` plants a bug for each rule of state sync, and
+ * these tests must catch it. SEEDS=100 runs more seeds.
  */
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'
@@ -45,7 +45,7 @@ const BLOCK_MS = 1_000
 const BLOCKS_MAX = 600
 
 for (const seed of SEEDS) {
-  test(`a copy ends with the head's root, through kills, reorganisations and forgotten states (${seed})`, async () => {
+  test(`state sync reaches the head's state root through kills, reorgs and pruned states (${seed})`, async () => {
     const world = new World(seed, { finality: 8, kept: 10 })
     const [r1, r2] = [new Replica(world), new Replica(world)]
     r1.start()
@@ -55,14 +55,14 @@ for (const seed of SEEDS) {
       if (world.prng.chance(0.1)) r1.start()
       if (world.prng.chance(0.1)) r2.start(r1)
     })
-    // Blocks bring the same codes, so only the copy itself shows whether they were fetched.
+    // Blocks deliver the same bytecode, so only the synced state shows whether it was fetched.
     for (const { copy } of [r1, r2])
       assert.ok(copy.read().seek('code', Uint8Array.of(0)), 'the copy has codes')
     assert.ok(world.forgotten > 0, 'the client forgot a state that was being read')
     assert.deepEqual([...r1.warnings, ...r2.warnings], [], 'no copy began again')
   })
 
-  test(`a client that alters its responses delays a copy, and changes nothing in it (${seed})`, async () => {
+  test(`a client that alters its responses delays state sync but cannot corrupt it (${seed})`, async () => {
     const world = new World(seed)
     const { prng } = world
     world.node.tamper = ({ code, data }) => {
@@ -74,7 +74,7 @@ for (const seed of SEEDS) {
     await world.untilWhole()
   })
 
-  test(`a replica that begins later gets the changes in between, and passes them on (${seed})`, async () => {
+  test(`a replica that starts later fetches the changes in between and serves them to others (${seed})`, async () => {
     const world = new World(seed)
     let older = new Replica(world).start()
     await world.untilWhole()
@@ -86,7 +86,7 @@ for (const seed of SEEDS) {
   })
 }
 
-test('a store that is filled again does not read the copy before it has the blocks of the copy', async () => {
+test('a store that is filled again ignores the synced state until it has applied the blocks it was read at', async () => {
   const world = new World(0)
   const r1 = new Replica(world).start()
   await world.untilWhole()
@@ -100,7 +100,7 @@ test('a store that is filled again does not read the copy before it has the bloc
   assert.deepEqual([again.isWhole(), again.warnings], [true, []])
 })
 
-test('a replica that is behind takes nothing that another one has read ahead of it', async () => {
+test('a replica that is behind rejects ranges that another replica read at a later block', async () => {
   const world = new World(0)
   const r1 = new Replica(world).start()
   await world.untilWhole()
@@ -110,20 +110,20 @@ test('a replica that is behind takes nothing that another one has read ahead of 
   assert.match(behind.stalled ?? '', /has not applied/)
 })
 
-test('a copy begins again where its store begins again at a newer block', async () => {
+test('state sync restarts when the store is reset to a newer block', async () => {
   const world = new World(0)
   const r1 = new Replica(world).start()
   await world.untilWhole()
-  r1.stop() // its store stands for a snapshot from before the new beginning
+  r1.stop() // its store plays a snapshot taken before the reset
   const first = reading(r1.copy, readMark)?.readAt.number
   const younger = new Replica(world, { first, copy: r1.copy })
   younger.compare()
   younger.start()
   await world.untilWhole()
-  assert.match(younger.warnings.join(), /begun again at a newer block/)
+  assert.match(younger.warnings.join(), /reset to a newer block/)
 })
 
-test('without finality a copy is read 64 blocks deep, and begins again after a deeper reorganisation', async () => {
+test('without finality, state sync reads 64 blocks below the head and restarts after a deeper reorg', async () => {
   const world = new World(0, { finality: 1_000, kept: 128 })
   await world.blocks(100)
   const r1 = new Replica(world, { first: 0 })
@@ -135,27 +135,27 @@ test('without finality a copy is read 64 blocks deep, and begins again after a d
   world.reorganise(100)
   assert.ok(!r1.isWhole())
   await world.untilWhole()
-  assert.match(r1.warnings.join(), /has left the chain/)
+  assert.match(r1.warnings.join(), /no longer canonical/)
 })
 
 const TROUBLES: Record<string, [RegExp, (world: World) => void]> = {
-  'a full client': [
+  'a client at its peer limit': [
     /too many peers/,
     ({ node }) => (node.tamper = () => ({ code: 1, data: encodeRlp([Uint8Array.of(4)]) })),
   ],
-  'a silent client': [
-    /does not answer/,
+  'an unresponsive client': [
+    /timed out/,
     ({ node }) => (node.tamper = (sent) => (sent.code > 16 ? undefined : sent)),
   ],
-  'a client without states': [/does not give the state/, ({ node }) => (node.stateOf = () => undefined)],
-  'a client with other codes': [
-    /does not give the code/,
+  'a client without the state': [/does not serve the state/, ({ node }) => (node.stateOf = () => undefined)],
+  'a client that returns wrong bytecode': [
+    /did not return the bytecode/,
     ({ node }) => (node.codeOf = () => Uint8Array.of(1)),
   ],
-  'a full disk': [/no room/, (world) => (world.hasRoom = false)],
+  'a full disk': [/disk is full/, (world) => (world.hasRoom = false)],
 }
 for (const [name, [reason, begin]] of Object.entries(TROUBLES))
-  test(`${name} stalls a copy with its reason, and the copy goes on afterwards`, async () => {
+  test(`${name} stalls state sync with a reason, and sync resumes afterwards`, async () => {
     const world = new World(0)
     const healthy = { ...world.node, tamper: undefined }
     begin(world)
@@ -168,7 +168,7 @@ for (const [name, [reason, begin]] of Object.entries(TROUBLES))
     assert.deepEqual([r1.isWhole(), r1.stalled], [true, undefined])
   })
 
-test('a join point is offered only at a final block of the chain', async () => {
+test('a join point is offered only at a finalized canonical block', async () => {
   const world = new World(0, { finality: 8, kept: 20 })
   const r1 = new Replica(world).start()
   await assert.rejects(r1.ask('joinPoint', {}), /no join point yet/)
@@ -181,13 +181,13 @@ test('a join point is offered only at a final block of the chain', async () => {
     if (answer === undefined) continue
     const { header, joined } = decodeJoinPoint(answer.point)
     assert.equal(header.hash, world.chain[header.number]?.header.hash)
-    assert.ok(header.number <= world.finalized(), `block ${header.number} is final`)
+    assert.ok(header.number <= world.finalized(), `block ${header.number} is finalized`)
     offered.add(joined.position)
   }
-  assert.ok(offered.size > 1, 'a newer one replaces it')
+  assert.ok(offered.size > 1, 'a newer join point replaces the first')
 })
 
-test('after a fence a replica gives nothing of the void frames, though their blocks stay', async () => {
+test('after a fence, a replica serves no state from void frames although their blocks stay canonical', async () => {
   const world = new World(0, { finality: 8, kept: 20 })
   const r1 = new Replica(world).start()
   await world.untilWhole()
@@ -210,17 +210,17 @@ test('after a fence a replica gives nothing of the void frames, though their blo
   })
 })
 
-test('a replica that begins later writes no changes to a full disk', async () => {
+test('a replica that starts later does not write its overlay to a full disk', async () => {
   const world = new World(0)
   const r1 = new Replica(world).start()
   await world.untilWhole()
   world.hasRoom = false
   const r2 = new Replica(world).start(r1)
   await world.blocks(40)
-  assert.deepEqual([r2.stalled, r2.copy.bytes(OVERLAY)], ['no room', 0])
+  assert.deepEqual([r2.stalled, r2.copy.bytes(OVERLAY)], ['disk is full', 0])
 })
 
-test('a check finds a copy that is damaged, and refuses one that is not whole', async () => {
+test('the store check detects corrupt synced state and rejects an incomplete sync', async () => {
   const world = new World(0)
   const r1 = new Replica(world).start()
   assert.throws(() => r1.check(), { code: 'check/incomplete' })
@@ -234,7 +234,7 @@ test('a check finds a copy that is damaged, and refuses one that is not whole', 
   assert.match(JSON.stringify(r1.check()), /differs.*the code of/)
 })
 
-test('a replica refuses a malformed request for state with a fault', async () => {
+test('the state server rejects malformed requests with a Fault', async () => {
   const { ask } = new Replica(new World(0)).start()
   const wrong = new Uint8Array(600)
   await assert.rejects(ask('range', { from: wrong }), { code: 'copy/malformed' })
@@ -253,7 +253,7 @@ class World {
   readonly #finality: number
   hasRoom = true
   trust: Partial<FeedState> = UNDISPUTED
-  /** Requests for a state that the client did not have any more. */
+  /** Counts requests for a state that the client had already pruned. */
   forgotten = 0
 
   constructor(seed: number, { finality, kept } = { finality: 2, kept: 8 }) {
@@ -277,7 +277,7 @@ class World {
     return Math.max(0, head - this.#finality)
   }
 
-  /** Replaces the newest blocks with as many others, and one more. */
+  /** Replaces the newest `depth` blocks with a branch that is one block longer. */
   reorganise(depth: number): void {
     const { length } = this.chain
     this.chain.length = Math.max(1, length - depth)
@@ -332,19 +332,19 @@ class Replica {
     world.replicas.add(this)
   }
 
-  /** Kills the copier that runs, and starts one that copies from the client or from `giver`. */
+  /** Kills the running syncer and starts a new one that syncs from the client or from `server`. */
   start(giver?: Replica): this {
     this.#running.abort()
     const { signal } = (this.#running = new AbortController())
     const { store, copy } = this
     const parts = {
       ...{ store, clock: this.#world.clock, meter: createMeterRegistry(), sources: [this.#source(giver)] },
-      // A kill may come between any two transactions, so readers must find the truth there too.
+      // A kill can come between any two transactions, so reads must be correct there too.
       copy: { ...copy, clear: (table) => (copy.clear(table), this.#world.compareAll()) } satisfies KeyValue,
       log: { ...silent, warn: (message: string) => void this.warnings.push(message) },
       onStalled: (reason: string | undefined) => (this.stalled = reason),
       requireRoom: () => {
-        if (!this.#world.hasRoom) throw new Fault('copy/disk-low', 'no room')
+        if (!this.#world.hasRoom) throw new Fault('copy/disk-low', 'disk is full')
       },
     }
     void runCopier({ joinEveryMs: BLOCK_MS }, parts, signal).catch((thrown: unknown) => {
@@ -404,7 +404,7 @@ class Replica {
     return inSnapshot(this.store, (snapshot) => checkCopy(snapshot, this.copy, parts))
   }
 
-  /** At the head and at the oldest block. */
+  /** Checks the replica's state at the head and at its oldest block. */
   compare(): void {
     const isWhole = this.isWhole()
     inSnapshot(this.store, (snapshot) => {

@@ -1,10 +1,12 @@
 /**
- * Fills in the state from before the feed, in the background of a replica that serves. It is the only writer
- * of the copy (store/base-state/copy.ts). It takes ranges in key order from one source, and after any fault
- * continues at the stored mark with the next source. So a kill or a lost connection costs one range.
+ * The state syncer: downloads the state that predates the feed, in the background while the replica serves
+ * requests. It is the only writer of the synced state (store/base-state/copy.ts).
  *
- * A range is stored only after its codes, and only if the block at which it was read is on this store's
- * chain.
+ * It fetches ranges in key order from one source. After any Fault it resumes at the stored cursor with the
+ * next source, so a kill or a lost connection costs one range.
+ *
+ * Invariant: a range is stored only after its bytecode, and only if the block at which it was read is
+ * canonical in this store.
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -30,27 +32,28 @@ import { notNow, requireApplied } from './steady.ts'
 import type { Board } from '#store/progress/shared-status.ts'
 
 const RETRY_MS_MIN = 250
-/** Members start in any order, so failures are not reported for this long. */
+/** Members start in any order, so failures are reported only after they have lasted this long. */
 const QUIET_MS = 15_000
 const LOOK_EVERY_MS = 1_000
 
 export interface CopierParts {
-  /** Has caught up with its feed, and reads `copy`. */
+  /** Must have caught up with its feed. It reads the synced state from `copy`. */
   readonly store: Pick<Store, 'snapshot'>
+  /** The database of the synced state. */
   readonly copy: KeyValue
   readonly sources: readonly OpenSource[]
-  /** How far the chunks of a snapshot have come. A store that stands on one needs no copy. */
+  /** Download progress of a snapshot's chunks. A store that is based on a snapshot needs no state sync. */
   readonly fetched?: Board['base']
-  /** @throws Fault if the disk of the copy has too little room for a range */
+  /** @throws Fault if the disk of the synced state has too little free space for a range */
   readonly requireRoom: () => void
-  /** Told when no source helps any more, and when one does again. */
+  /** Called with the reason when the sources keep failing, and with undefined when one works again. */
   readonly onStalled: (reason: string | undefined) => void
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
 }
 
-/** Runs until the signal is aborted, and then throws its reason. */
+/** Runs state sync, and then keeps a join point up to date. Throws the signal's reason when it is aborted. */
 export async function runCopier(
   { joinEveryMs }: Pick<CopyOptions, 'joinEveryMs'>,
   parts: CopierParts,
@@ -85,7 +88,7 @@ export async function runCopier(
       }
     } catch (thrown) {
       if (signal.aborted || !(thrown instanceof Fault)) throw thrown
-      log.debug('an attempt to copy the state failed', { code: thrown.code, reason: thrown.message })
+      log.debug('state sync attempt failed', { code: thrown.code, reason: thrown.message })
       if (++failures === 1) failingSinceMs = clock.nowMs()
       if (clock.nowMs() - failingSinceMs >= QUIET_MS) parts.onStalled(thrown.message)
       progress.interrupted()
@@ -101,31 +104,35 @@ export async function runCopier(
 }
 
 /**
- * The mark of a copy that is valid for the store. A copy that cannot become valid is dropped.
- * @throws Fault copy/not-now
+ * Returns the sync cursor that is valid for the store. Discards synced state that can never become valid.
+ * @throws Fault copy/not-ready
  */
 function fittingMark({ store, copy, log }: CopierParts): CopyMark {
   const { fitting, first, head } = inSnapshot(store, (snapshot) => {
-    if (snapshot.catchingUpTo !== undefined) throw notNow('the store is between two blocks')
-    if (snapshot.baseMark() !== undefined) throw notNow('the store stands on a snapshot')
+    if (snapshot.catchingUpTo !== undefined)
+      throw notNow('store is in the middle of a multi-transaction commit')
+    if (snapshot.baseMark() !== undefined) throw notNow('store is based on a snapshot')
     return { fitting: snapshot.copied(), first: snapshot.first(), head: snapshot.heads.head }
   })
   if (fitting !== undefined) return fitting
   const old = reading(copy, readMark)
-  if (old === undefined) log.info('the copy of the whole state begins')
+  if (old === undefined) log.info('starting state sync')
   else if (first.number > old.since.number)
-    log.warn('the store has begun again at a newer block: so does the copy of the state', {
+    log.warn('store was reset to a newer block: restarting state sync', {
       block: describeBlock(first),
     })
   else if (head.number >= old.readAt.number)
-    log.warn('state was copied at a block that has left the chain: the copy begins again', {
+    log.warn('state was synced at a block that is no longer canonical: restarting state sync', {
       block: describeBlock(old.readAt),
     })
-  else throw notNow(`state was copied at block ${old.readAt.number}, and the store is only at ${head.number}`)
+  else
+    throw notNow(
+      `state was synced at block ${old.readAt.number}, but the store is only at block ${head.number}`,
+    )
   return beginCopy(copy, first)
 }
 
-/** Returns when the copy is whole, or the source has nothing new. */
+/** Downloads ranges from one source until the state is complete or the source has nothing new. */
 async function copyFrom(
   source: Source,
   mark: CopyMark,
@@ -155,7 +162,7 @@ async function copyFrom(
   }
 }
 
-/** A whole copy has merged all its rows. */
+/** Clears the overlay. Once state sync is complete, all its rows have been merged. */
 function dropOverlay(copy: KeyValue): void {
   if (reading(copy, (tx) => tx.seek(OVERLAY, FIRST_KEY) !== undefined)) copy.clear(OVERLAY)
 }
@@ -172,7 +179,10 @@ async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): P
     const given = await source.codes([...wanted.values()].slice(0, CODES_MAX))
     const codes = given.filter((code) => wanted.delete(toHex(keccak256(code))))
     if (codes.length === 0)
-      throw new Fault('copy/no-code', `${source.name} does not give the code ${wanted.keys().next().value}`)
+      throw new Fault(
+        'copy/no-code',
+        `${source.name} did not return the bytecode with hash ${wanted.keys().next().value}`,
+      )
     addCodes(copy, codes)
   }
 }

@@ -1,6 +1,7 @@
 /**
- * The part of a replica that makes a cluster independent of its execution client's state. It takes the whole state from
- * a client or a member, and gives it to other members. docs/whole-state.md is its page.
+ * Entry point of state sync, which makes a cluster independent of its execution client's state. A replica
+ * downloads the full state from a client or another member, and serves it to other members. See
+ * docs/whole-state.md.
  */
 import type { Exchange } from '#net/exchange.ts'
 import { createConditions } from '#telemetry/conditions.ts'
@@ -22,13 +23,21 @@ const LOOK_EVERY_MS = 250
 export interface CopyingParts extends Omit<CopierParts & SourceParts, 'store' | 'sources' | 'onStalled'> {
   readonly board: Board
   readonly condition: LabelledGauge<{ code: ['copy/stalled'] }>
-  /** Called once the applier has caught up. The store reads `copy`. */
+  /** Opens the store, which reads the synced state from `copy`. Called once the applier has caught up. */
   readonly openStore: () => Store
-  /** Starts the keeper of a snapshot's chunks, which shares the condition. Returns its answers to members. */
+  /**
+   * Starts the fetcher of snapshot chunks, which shares the `copy/stalled` condition. Returns its handlers
+   * for requests from other members.
+   */
   readonly keepChunks?: (onStalled: CopierParts['onStalled']) => StateHandlers
 }
 
-/** Returns the function that answers other members. */
+/**
+ * Starts state sync as a task of `scope`. The task waits until the replica has caught up with its feed, and
+ * exits if the feed starts at genesis.
+ *
+ * @returns the handler for state requests from other members
+ */
 export function startCopying(
   options: SourceOptions & Pick<CopyOptions, 'joinEveryMs'> & { readonly prove: string },
   parts: CopyingParts,
@@ -46,11 +55,11 @@ export function startCopying(
     conditions.set('copy/stalled', Object.values(reasons).some(Boolean), { reason })
   }
   let opened: Store | undefined
-  scope.spawn('copy the state', async (signal) => {
+  scope.spawn('state sync', async (signal) => {
     while (!board.isReady()) await clock.sleep(LOOK_EVERY_MS, signal)
     const store = (opened = parts.openStore())
-    if (!store.hasHoles()) return log.info('the feed begins at the genesis: there is no state to copy')
-    // A cluster in which no member copies the state lacks nothing.
+    if (!store.hasHoles()) return log.info('feed starts at genesis: state sync is not needed')
+    // If no member of the cluster syncs the state, having no source is not a failure.
     const isIdle = (): boolean => parts.found?.().state?.slot.length === 0 && !options.stateSync
     const sources = sourcesOf(options, { ...parts, store })
     while (
@@ -65,10 +74,11 @@ export function startCopying(
     )
   })
   const snapshot: Store['snapshot'] = () => {
-    if (opened === undefined) throw notNow('the replica is catching up')
+    if (opened === undefined) throw notNow('replica is catching up')
     return opened.snapshot()
   }
-  // Only this kind of replica never waits for another one, so others may wait for it.
+  // Only a replica with `--state-sync` never waits for another one, so only it lets others wait for its
+  // backfill.
   const isCopyingOlder = (): boolean => options.stateSync && (board.history()?.permille ?? 1_000) < 1_000
   const give = giveState({ snapshot }, parts.copy, {
     prove: options.prove,
@@ -76,7 +86,7 @@ export function startCopying(
     more: parts.keepChunks?.(stalls('chunks')),
   })
   return async (request) => {
-    if (scope.signal.aborted) throw notNow('the replica is stopping')
+    if (scope.signal.aborted) throw notNow('replica is shutting down')
     return give(request)
   }
 }

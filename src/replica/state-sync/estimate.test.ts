@@ -5,7 +5,10 @@ import { Estimate } from './estimate.ts'
 
 const HASHES = Array.from({ length: 256 }, (_, i) => new Uint8Array(32).with(0, i))
 
-/** One account has as many slots as there are accounts. Gives the error in seconds after each leaf of one second. */
+/**
+ * Simulates a sync at one leaf per second, in which one contract has as many slots as there are accounts.
+ * Returns the estimate's error in seconds after each leaf.
+ */
 function errors(contract: number, estimate = new Estimate()): number[] {
   const all = HASHES.flatMap((account, i) =>
     [NO_SLOT, ...(i === contract ? HASHES : [])].map((slot): Entry => ({ account, slot, value: account })),
@@ -18,18 +21,18 @@ function errors(contract: number, estimate = new Estimate()): number[] {
   })
 }
 
-test('a large contract is not expected again, and its own rest is counted', () => {
+test('EtaEstimator counts the rest of a large contract without extrapolating it to other accounts', () => {
   assert.ok(Math.max(...errors(20).slice(20)) < 15)
 })
 
-test('a large contract near the end counts from the beginning, if its size was asked', () => {
+test('EtaEstimator includes a large contract near the end from the start if its size is known', () => {
   const estimate = new Estimate()
   estimate.expect(HASHES[240] as Uint8Array, 256)
   assert.ok(Math.max(...errors(240, estimate)) < 3)
   assert.equal(Math.max(...errors(240)), 256)
 })
 
-test('after a restart within a contract, the stored estimate counts down', () => {
+test('EtaEstimator counts down the stored estimate after a restart inside a contract', () => {
   const estimate = new Estimate()
   estimate.resume(900)
   const from = new Uint8Array(64)

@@ -1,19 +1,21 @@
 /**
- * Estimates the time that a copy still needs. Hashes are spread evenly, so the share of the key space stands
- * for the share of the leaves. But one contract can hold a large part of a state. So three kinds of contracts
- * are counted separately: those whose size was asked ahead, the one that is being copied, and the largest
- * other one so far.
+ * Estimates the remaining time of state sync. Hashes are evenly distributed, so the fraction of the key space
+ * that is done approximates the fraction of trie leaves. One contract can hold a large part of the state,
+ * however, so three kinds of contract are counted separately: those whose size was sampled in advance, the
+ * one being synced, and the largest other one so far.
  */
 import { compareBytes, equalBytes, type Hex, toHex } from '#lib/bytes.ts'
 import { isEnd, NO_SLOT, type Range, shareBelow, splitKey } from '#store/base-state/entries.ts'
 
-/** After a restart, the stored estimate is the better one until this much more is copied. */
+/**
+ * After a restart, the stored estimate is used until this process has synced this fraction of the key space.
+ */
 const OWN_SHARE_MIN = 0.01
-/** Later ranges weigh more in the time of a leaf: the last third of them weighs four fifths. */
+/** Exponent that favours recent ranges in the time per leaf: the last third has four fifths of the weight. */
 const RECENCY = 3
 
 export class Estimate {
-  /** Slots by the hash of an address. */
+  /** Sampled slot counts, by address hash. */
   readonly #sizes = new Map<Hex, { readonly account: Uint8Array; readonly slots: number }>()
   readonly #done = { ms: 0, share: 0, leaves: 0, known: 0, largest: 0 }
   readonly #pace = { ranges: 0, ms: 0, leaves: 0 }
@@ -25,12 +27,12 @@ export class Estimate {
     this.#storedSeconds ??= storedSeconds
   }
 
-  /** A contract that is still to come has about so many slots. */
+  /** Records the approximate slot count of a contract that is not synced yet. */
   expect(account: Uint8Array, slots: number): void {
     this.#sizes.set(toHex(account), { account, slots })
   }
 
-  /** Seconds that are left after a range that took `ms`; 0 if that is not known yet. */
+  /** Records a range that took `ms`. Returns the remaining seconds, or 0 if they are not known yet. */
   after({ from, to, entries }: Range, ms: number): number {
     const done = this.#done
     done.ms += ms

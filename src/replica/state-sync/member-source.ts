@@ -1,9 +1,10 @@
 /**
- * Ranges of the state from another replica, also while that one still copies. They come without proofs: a member has
- * the cluster's secret, and is trusted as the feed is.
+ * State sync source that reads from another replica, even one that is still syncing. Its ranges carry no
+ * proofs: a member has the cluster secret and is trusted like the feed.
  *
- * The other copy may be older than this store, which then lacks the changes in between. So all rows of the other
- * store are fetched first, into the overlay (store/base-state/overlay.ts), and merged into each range.
+ * The other replica's synced state may be older than this store's first block, so this store lacks the
+ * changes in between. In that case all rows of the other store are first fetched into an overlay
+ * (store/base-state/overlay.ts), which is then merged into each range.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
@@ -55,7 +56,7 @@ export function memberSource(name: string, ask: AskState, parts: Parts): Source 
   }
 }
 
-/** Afterwards the overlay has every key that changed between the block `since` and this store's first one. */
+/** Fills the overlay with every key that changed between block `since` and this store's first block. */
 async function fillOverlay(
   since: BlockRef,
   ask: AskState,
@@ -63,9 +64,10 @@ async function fillOverlay(
 ): Promise<void> {
   for (let from = reading(copy, (tx) => nextRow(tx, since)); from.length > 0; ) {
     const { first, readAt, rows, next } = await ask('rows', { from })
-    if (first > since.number) throw notNow('the other replica has begun its store again')
+    if (first > since.number) throw notNow('source replica has reset its store')
     requireApplied(store, readAt)
-    if (next.length > SLOT_KEY_BYTES) throw new Fault('copy/malformed', 'a key of the response is too long')
+    if (next.length > SLOT_KEY_BYTES)
+      throw new Fault('copy/malformed', 'response contains a key that is too long')
     preparing()
     copy.write((tx) => {
       putOverlay(tx, rows)
@@ -77,7 +79,8 @@ async function fillOverlay(
 }
 
 /**
- * The key at which the overlay resumes; empty if it is whole. An overlay made for a newer copy lacks keys.
+ * Returns the key at which filling the overlay resumes, or an empty key if it is complete. An overlay built
+ * for a block after `since` lacks keys, so it starts over.
  */
 function nextRow(tx: ReadTx, since: BlockRef): Uint8Array {
   const row = tx.get('meta', OVERLAY_KEY)?.slice()

@@ -1,4 +1,4 @@
-/** Reports the progress of a copy. */
+/** Reports the progress of state sync in metrics and log lines. */
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
@@ -35,7 +35,7 @@ export function createProgress({
     'drover_replica_state_sync_leaves_total',
     'Synced state leaves: accounts and storage slots.',
   )
-  /** Covers this process only, without the times in which no source answered. */
+  /** Measures this process only, and excludes periods in which no source responded. */
   const estimate = new Estimate()
   let lastMs = clock.nowMs()
   let loggedMs = lastMs
@@ -64,12 +64,13 @@ export function createProgress({
     interrupted(): void {
       isInterrupted = true
     },
-    /** Marks one-time work, which says nothing about the remaining time. */
+    /** Excludes one-time preparation from the estimate, because it does not predict the remaining time. */
     preparing(): void {
       lastMs = clock.nowMs()
-      if (isTimeToLog()) log.info("fetching the changes since the other replica's copy, which follows")
+      if (isTimeToLog())
+        log.info("fetching state changes since the source replica's sync, before the state itself")
     },
-    /** Seconds that are left after this range; 0 if that is not known yet. */
+    /** Returns the seconds that remain after this range, or 0 if they are not known yet. */
     estimate(range: Range): number {
       const ms = clock.nowMs() - lastMs
       lastMs += ms
@@ -81,9 +82,9 @@ export function createProgress({
     ): void {
       leaves.add(entries.length)
       show({ next: to, secondsLeft })
-      if (isEnd(to)) return log.info('this replica has the whole state', { source })
+      if (isEnd(to)) return log.info('state sync complete', { source })
       if (!isTimeToLog()) return
-      log.info('copying the state', { source, percent: Math.floor(1_000 * shareBelow(to)) / 10, secondsLeft })
+      log.info('syncing state', { source, percent: Math.floor(1_000 * shareBelow(to)) / 10, secondsLeft })
     },
   }
 }

@@ -1,29 +1,32 @@
-/** Where a copier gets the state: an execution client's peer port, or another replica. */
+/**
+ * The interface of a state sync source (an execution client's P2P port, or another replica), and the choice
+ * of the block at which state is read.
+ */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import { assert } from '#lib/assert.ts'
 import type { Range } from '#store/base-state/entries.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 
-/** All methods throw a Fault if the source fails. The copier then opens the next one. */
+/** Every method throws a Fault if the source fails. The syncer then opens the next source. */
 export interface Source {
-  /** For the log. */
+  /** Identifies the source in log lines. */
   readonly name: string
   /**
-   * Some ranges in a row, from a key on. None if the source has nothing new yet.
+   * Yields consecutive ranges starting at the key `from`, or none if the source has nothing new yet.
    * @param preparing called before each write that the source needs ahead of its first range; it may throw
    */
   ranges(from: Uint8Array, preparing: () => void): AsyncIterable<Range & { readonly readAt: BlockRef }>
   /**
-   * About how many slots the contract with this hash has. It is not proven. Undefined if that is not known
-   * now.
+   * Estimates, without proof, the slot count of the contract with this address hash. Returns undefined if no
+   * estimate is available now.
    */
   slotCount(account: Uint8Array): Promise<number | undefined>
-  /** Some of the codes, in any order. */
+  /** Fetches bytecode by hash. The result may be a subset, in any order. */
   codes(hashes: readonly Uint8Array[]): Promise<readonly Uint8Array[]>
 }
 
-/** The signal closes the source. */
+/** Opens a source. Aborting the signal closes it. */
 export type OpenSource = (signal: AbortSignal) => Promise<Source>
 
 /** geth keeps 128 states. Mainnet's finalized block is 64 to 95 below the head. */
@@ -31,8 +34,9 @@ const FINAL_DEPTH_MAX = 96
 const DEPTH_WITHOUT_FINALITY = 64
 
 /**
- * The block at which the next range is read: one that a client still has, and that is unlikely to leave the
- * chain. The header is the store's, so a range is never proven against a root that its source names.
+ * Chooses the block at which the next range is read (the pivot, in geth's terms): one whose state a client
+ * still has and that is unlikely to be reorged out. The header comes from the store, so a range is never
+ * verified against a root that its source supplied.
  */
 export function blockToRead(snapshot: Snapshot): Header {
   const { head, finalized } = snapshot.heads

@@ -1,4 +1,8 @@
-/** Opens the connections of a copier: to other replicas, and to the peer port that a master or the operator names. */
+/**
+ * Builds the sources of state sync from the options and from gossip: other replicas, and the P2P port of an
+ * execution client that a master or the operator names. Also fetches join points and backfill blocks from
+ * other replicas.
+ */
 import { type Exchange, openExchange } from '#net/exchange.ts'
 import { toHex } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -32,13 +36,16 @@ export interface SourceOptions
   readonly masters: readonly string[]
 }
 
-/** Link addresses that change while a member of the overlay runs. */
+/** Link addresses discovered through gossip. They change while the replica runs. */
 export interface Found {
-  /** Those of `--masters`, if that is given. */
+  /** The addresses in `--masters`, if that option is set. */
   readonly masters: readonly string[]
-  /** Undefined if the options decide. `slot`: the giver that has admitted this replica, or none. */
+  /**
+   * The replicas that serve state, or undefined if the options choose them. `slot` holds the server that has
+   * admitted this replica, if any.
+   */
   readonly state: { readonly givers: readonly string[]; readonly slot: readonly string[] } | undefined
-  /** The members that give snapshots, the best first. Undefined if this replica takes none from them. */
+  /** The members that serve snapshots, best first. Undefined if this replica fetches none from members. */
   readonly snapshots: readonly string[] | undefined
 }
 
@@ -55,7 +62,9 @@ export interface SourceParts extends CallParts {
   readonly dialer: PeerDialer
 }
 
-/** Replicas come first, because they spare the client. */
+/**
+ * Lists the sources in the order in which to try them. Replicas come first, to spare the execution client.
+ */
 export function sourcesOf(options: SourceOptions, parts: SourceParts): OpenSource[] {
   const { stateSync, stateSyncEnode, syncDutyCyclePercent } = options
   const call = (address: string, signal: AbortSignal): Promise<AskState> =>
@@ -71,7 +80,7 @@ export function sourcesOf(options: SourceOptions, parts: SourceParts): OpenSourc
     const ask = await dialSnap(peer, parts, signal)
     const throttle = createThrottle(syncDutyCyclePercent, parts.clock, signal)
     return clientSource(
-      `the peer port ${peer.host}:${peer.port}`,
+      `P2P port ${peer.host}:${peer.port}`,
       (what, fields) => throttle(() => ask(what, fields)),
       () => withCopy(parts.store, blockToRead),
     )
@@ -98,7 +107,7 @@ export function sourcesOf(options: SourceOptions, parts: SourceParts): OpenSourc
   if (found?.().state !== undefined && !stateSync)
     members.push(
       inTurn(
-        'no replica of the overlay has the state and a free slot',
+        'no replica found through gossip has the state and a free slot',
         () => found().state?.slot ?? [],
         member,
       ),
@@ -106,11 +115,11 @@ export function sourcesOf(options: SourceOptions, parts: SourceParts): OpenSourc
   if (!stateSync) return members
   if (stateSyncEnode !== undefined) return [...members, namedClient.bind(undefined, stateSyncEnode)]
   if (found !== undefined)
-    return [...members, inTurn('no master is known', () => found().masters, clientOfMaster)]
+    return [...members, inTurn('no master has been discovered', () => found().masters, clientOfMaster)]
   return [...members, ...options.masters.map((address) => clientOfMaster.bind(undefined, address))]
 }
 
-/** One source for a list that changes. */
+/** Combines a changing list of addresses into one source that opens them round-robin. */
 function inTurn(
   whyNone: string,
   addresses: () => readonly string[],
@@ -124,7 +133,11 @@ function inTurn(
   }
 }
 
-/** Asks the replicas of `--state-from` or of the overlay in order, and then this replica's own copier. */
+/**
+ * Creates a function that fetches a join point that the feed still covers. It tries the replicas from
+ * `--state-from` or gossip in order, and then this replica's own state sync thread. That function throws
+ * Fault copy/no-source if none has one.
+ */
 export function joinPointFetcher(
   options: Caller & Pick<CopyOptions, 'stateFrom'>,
   parts: CallParts & { readonly copier: Exchange },
@@ -140,13 +153,16 @@ export function joinPointFetcher(
             : await callMember({ ...options, address }, parts, firstOf(signal, done.signal))
         const point = decodeJoinPoint((await ask('joinPoint', {})).point)
         if (point.joined.position >= feedFirst) return point
-        throw notNow(`the feed has dropped the join point of ${address ?? 'this replica'}`)
+        throw notNow(`feed has been trimmed past the join point of ${address ?? 'this replica'}`)
       },
     ).finally(() => done.abort())
   }
 }
 
-/** Undefined for a replica that copies from the client. */
+/**
+ * Creates a function that fetches backfill blocks from the replicas from `--state-from` or gossip.
+ * @returns undefined with `--state-sync`, because such a replica backfills from the execution client
+ */
 export function olderFetcher(
   options: Caller & Pick<CopyOptions, 'stateFrom' | 'stateSync'>,
   parts: CallParts,
@@ -176,7 +192,10 @@ async function callMember(
   )
 }
 
-/** @throws Fault copy/no-source with the reason of each place */
+/**
+ * Tries the candidates in order and returns the first result.
+ * @throws Fault copy/no-source with the reason why each one failed
+ */
 async function firstAnswer<P, T>(places: readonly P[], ask: (place: P) => Promise<T>): Promise<T> {
   const reasons: string[] = []
   for (const place of places) {

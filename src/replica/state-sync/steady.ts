@@ -1,4 +1,7 @@
-/** Reads of a store by code that runs beside its applier. */
+/**
+ * Guarded store reads for state sync, which runs concurrently with the applier: each checks that the synced
+ * state still matches the store's chain.
+ */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
 import { decodeState, type FeedState, UNDISPUTED } from '#feed/fork-choice/machine-state.ts'
@@ -8,8 +11,9 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 
 /**
- * Runs `read` on a snapshot for which the copy is valid.
- * @throws Fault copy/not-now in the middle of a switch, or if the copy is not that of this chain
+ * Runs `read` on a store snapshot for which the synced state is valid.
+ * @throws Fault copy/not-ready during a multi-transaction commit, or if the synced state belongs to another
+ *   chain
  */
 export function withCopy<T>(
   store: Pick<Store, 'snapshot'>,
@@ -18,17 +22,18 @@ export function withCopy<T>(
   return inSnapshot(store, (snapshot) => {
     if (snapshot.baseMark() !== undefined)
       throw notNow(
-        'the replica stands on a snapshot: take that with --snapshots peer:ADDRESS, not with --state-from',
+        'replica is based on a snapshot: fetch it with --snapshots peer:ADDRESS instead of --state-from',
       )
     const mark = snapshot.copied()
-    if (mark === undefined) throw notNow('the replica has no copy of the state that fits its chain')
+    if (mark === undefined) throw notNow('replica has no synced state for its chain')
     return read(snapshot, mark)
   })
 }
 
 /**
- * Checks that the copy may take values from this block: it must be on one chain with all earlier ones.
- * @throws Fault copy/not-now
+ * Checks that values read at `block` may be added to the synced state: the block must be on the same chain as
+ * all blocks read before.
+ * @throws Fault copy/not-ready
  */
 export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef): void {
   withCopy(store, ({ hashAt }, { since }) => {
@@ -37,7 +42,10 @@ export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef):
   })
 }
 
-/** What the store's feed says about wrong frames (docs/proof.md). A fence changes a block's frame, and not its hash. */
+/**
+ * Reads the fences and disputes from the stored fork-choice state (docs/proof.md). A fence replaces a block's
+ * frame without changing its hash.
+ */
 export function trustIn(
   snapshot: Snapshot,
 ): Pick<FeedState, 'revision' | 'voidFrom'> & { readonly isInDoubt: boolean } {

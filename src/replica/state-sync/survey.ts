@@ -1,4 +1,7 @@
-/** Asks ahead for the sizes of contracts, for the estimate. The largest ones are in use, so new blocks name them. */
+/**
+ * Samples the storage size of contracts that are not synced yet, to improve the estimate of the remaining
+ * time. The largest contracts are in active use, so the candidates are taken from new blocks.
+ */
 import { keccak256 } from '#wasm/keccak.ts'
 import { compareBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import type { Snapshot } from '#store/snapshot.ts'
@@ -10,7 +13,11 @@ import type { Source } from './source.ts'
 const CONTRACTS_MAX = 1_024
 const CONTRACTS_A_BLOCK = 4
 
-/** @param next the key that the copy has reached @throws what the source throws */
+/**
+ * Requests the sizes of a few contracts from `source`.
+ * @param next the key that state sync has reached
+ * @throws whatever the source throws
+ */
 export type Survey = (source: Source, next: Uint8Array) => Promise<void>
 
 export function createSurvey(store: Pick<Store, 'snapshot'>, estimate: Estimate): Survey {

@@ -1,4 +1,7 @@
-/** geth's TransactionArgs: the call object of eth_call and of all methods that simulate or fill transactions. */
+/**
+ * Decodes the call object (geth's `TransactionArgs`) of `eth_call` and of every method that simulates or
+ * fills a transaction.
+ */
 import type { AccessListItem, Authorization } from '#chain/transaction/transaction.ts'
 import { shortLived } from '#lib/bytes.ts'
 import type { CallInput } from '#chain/call-input.ts'
@@ -17,9 +20,9 @@ import {
 } from './go-struct.ts'
 
 export interface CallObject extends CallInput {
-  /** The old name of `input`, where both are given. Calls ignore it. */
+  /** The legacy name of `input`, set only if the request has both. Calls ignore it. */
   readonly data?: Uint8Array
-  /** Blobs are checked, but not kept. */
+  /** True if the request has blobs. They are validated but not retained. */
   readonly blobs?: true
 }
 
@@ -29,7 +32,7 @@ const bytes20: Read = (value, into) => fixedBytes(value, 20, into('common.Addres
 const big: Read = (value, into) => quantity(value, 256, into('*hexutil.Big'))
 const uint64: Read = (value, into) => quantity(value, 64, into('hexutil.Uint64'))
 const bytes: Read = (value, into) => anyBytes(value, into('hexutil.Bytes'), shortLived)
-/** A part of a blob sidecar. geth decodes it in calls but does not use it. */
+/** Decodes one field of a blob sidecar. geth decodes it in calls but does not use it. */
 const sidecar =
   (size: number, type: string, read?: true): Read =>
   (value, into, remembered) => {
@@ -64,12 +67,17 @@ const FIELDS = {
 } satisfies Record<string, Read>
 const NAMES = fieldNames(...(Object.keys(FIELDS) as (keyof typeof FIELDS)[]))
 
+/**
+ * Decodes parameter `index` as a call object.
+ *
+ * @throws RpcFailure with geth's message for the first invalid field
+ */
 export function callObject(value: unknown, index: number): CallObject {
   if (!isPlainObject(value)) throw cannot(goKind(value), { index, type: 'ethapi.TransactionArgs' })
   return reading((remembered) => transactionArgs(value, { index }, remembered))
 }
 
-/** The same at a place inside another object. */
+/** Decodes a call object that may be nested in another object, at `location`. */
 export function transactionArgs(value: object, place: StructPlace, remembered: Remembered): CallObject {
   const { index } = place
   const json = value as Readonly<Record<string, unknown>>

@@ -1,12 +1,15 @@
-/** Users may ask for a cursor beside each notification, an extension of ours (docs/subscriptions.md). */
+/**
+ * Decodes the `cursor` option of `eth_subscribe`, a Drover extension that adds a resumable cursor to each
+ * notification (docs/subscriptions.md).
+ */
 import { invalid } from './geth-hex.ts'
 import { isPlainObject } from './go-struct.ts'
 import type { Subscribed } from './subscription.ts'
 
 export interface CursorWish {
-  /** The parameters that geth knows. */
+  /** The remaining parameters, in the form that geth accepts. */
   readonly params: unknown
-  /** `true`: from now on. A text: behind this cursor. */
+  /** `true` starts at the current head, and a string resumes after that cursor. */
   readonly cursor: true | string | undefined
 }
 
@@ -16,13 +19,18 @@ const WITH_CURSORS: readonly unknown[] = [
   'transactionReceipts',
 ] satisfies Subscribed['kind'][]
 
-/** @throws RpcFailure */
+/**
+ * Separates the `cursor` option from the parameters of `eth_subscribe`.
+ *
+ * @throws RpcFailure if the option is neither `true` nor a string
+ */
 export function cursorWish(params: unknown): CursorWish {
   const [name, options, ...more] = Array.isArray(params) ? (params as readonly unknown[]) : []
   if (!WITH_CURSORS.includes(name) || !isPlainObject(options) || !Object.hasOwn(options, 'cursor'))
     return { params, cursor: undefined }
   const { cursor, ...rest } = options as { readonly cursor: unknown }
-  if (cursor !== true && typeof cursor !== 'string') throw invalid(1, 'cursor must be true or a cursor')
+  if (cursor !== true && typeof cursor !== 'string')
+    throw invalid(1, 'cursor must be true or a cursor string')
   const isAll = name === 'newHeads' && Object.keys(rest).length === 0
   return { params: [name, ...(isAll ? [] : [rest]), ...more], cursor }
 }

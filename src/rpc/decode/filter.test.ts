@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { bareFilter, logFilter } from './filter.ts'
 
-test('a filter that is kept means the same without the values that decoding skips', () => {
+test("minimalFilter drops the values that decoding skips and keeps the filter's meaning", () => {
   const topic = `0x${'11'.repeat(32)}`
   const given = { FromBlock: '0x1', unknown: [[]], topics: [[topic], [topic, null, [[]]]] }
   assert.deepEqual(bareFilter(given), { fromBlock: '0x1', topics: [[topic], null] })

@@ -24,6 +24,11 @@ export interface LogFilter {
 
 const NAMES = fieldNames('blockHash', 'fromBlock', 'toBlock', 'address', 'topics')
 
+/**
+ * Decodes parameter `index` as a log filter.
+ *
+ * @throws RpcFailure with geth's message if the filter is invalid
+ */
 export function logFilter(value: unknown, index: number): LogFilter {
   const { blockHash: hash, fromBlock: from, toBlock: to, address, topics } = fieldsOf(value, index)
   if (hash !== undefined && (from ?? to) !== undefined)
@@ -35,12 +40,18 @@ export function logFilter(value: unknown, index: number): LogFilter {
   }
 }
 
-/** The values of a filter as the user wrote them, under their usual keys: geth takes `Topics` for `topics`. */
+/**
+ * Returns a filter's undecoded values under their canonical keys. geth matches keys case-insensitively, so
+ * `Topics` becomes `topics`.
+ */
 export function writtenFilter(json: object): Readonly<Record<string, unknown>> {
   return Object.fromEntries(structFields(json, NAMES))
 }
 
-/** A valid filter without the values that decoding skips. Those may take twenty times their text in memory. */
+/**
+ * Strips a valid filter of the values that decoding skips, which can occupy twenty times their text size in
+ * memory.
+ */
 export function bareFilter(json: object): Readonly<Record<string, unknown>> {
   const { topics, ...rest } = writtenFilter(json)
   if (!Array.isArray(topics)) return rest
@@ -115,8 +126,10 @@ function alternatives(topic: unknown, index: number): Uint8Array[] {
 }
 
 /**
- * Checks the number of alternatives. geth does this after decoding the whole request.
- * @throws RpcFailure
+ * Checks the number of addresses, and of topics per position. geth does this after decoding the whole
+ * request.
+ *
+ * @throws RpcFailure if a list exceeds the limit
  */
 export function checkAlternatives({ addresses, topics }: LogFilter): void {
   if ([addresses, ...topics].some((list) => list.length > ALTERNATIVES_MAX))
@@ -132,13 +145,14 @@ function sized(text: string, length: number, what: string, index: number, before
     `${before}hex has invalid length ${bytes.length} after decoding; expected ${length} for ${what}`,
   )
 }
-/** False means that no log of the block matches. */
+/** Tests a filter against a block's logs bloom. False means that no log of the block matches. */
 export function mayMatch({ addresses, topics }: LogFilter, bloom: Uint8Array): boolean {
   const any = (values: readonly Uint8Array[]): boolean =>
     values.length === 0 || values.some((value) => bloomMayContain(bloom, value))
   return any(addresses) && topics.every(any)
 }
 
+/** Returns true if the log's address and topics match the filter. The block range is not checked. */
 export function matches({ addresses, topics }: LogFilter, log: RawLog): boolean {
   const { bytes, addressAt, topicsAt, topicCount } = log
   if (topics.length > topicCount || !isOneOf(addresses, bytes, addressAt)) return false
@@ -148,7 +162,7 @@ export function matches({ addresses, topics }: LogFilter, log: RawLog): boolean 
 }
 const TOPIC_BYTES = 32
 
-/** True where the bytes at `at` equal one of `wanted`, or `wanted` is empty. */
+/** Returns true if `wanted` is empty or one of its entries equals the bytes at offset `at`. */
 function isOneOf(wanted: readonly Uint8Array[], bytes: Uint8Array, at: number): boolean {
   return wanted.length === 0 || wanted.some((one) => standsAt(one, bytes, at))
 }

@@ -1,13 +1,14 @@
 /**
- * Decodes hex parameters like geth's hexutil, with the same error messages, because tests of clients and web
- * searches depend on them. As in geth, `0X` is also a valid prefix, and an empty string is the quantity 0 or
- * no bytes.
+ * Decodes hex parameters as geth's `hexutil` does, with the same error messages, because client libraries'
+ * tests and web searches depend on them. As in geth, `0X` is also a valid prefix, and an empty string is the
+ * quantity 0 or no bytes.
  */
 import { tryFromHex, utf8 } from '#lib/bytes.ts'
 import { failed, type RpcFailure } from '#rpc/errors.ts'
 
 /**
- * The target of a value, for error messages: the parameter's index, geth's type, and the field of an object.
+ * The Go destination of a decoded value, for error messages: the parameter index, geth's type, and the struct
+ * field.
  */
 export interface Into {
   readonly index: number
@@ -16,24 +17,25 @@ export interface Into {
   readonly field?: string
 }
 
+/** Creates geth's -32602 error `invalid argument <index>: <why>`. */
 export function invalid(index: number, why: string): RpcFailure {
   return failed('invalidParams', `invalid argument ${index}: ${why}`)
 }
 
-/** The error of Go's encoding/json for a value of the wrong type. */
+/** Creates the `cannot unmarshal` error that Go's encoding/json reports for a value of the wrong type. */
 export function cannot(what: string, { index, type, field }: Into): RpcFailure {
   const target = field === undefined ? `Go value of type ${type}` : `Go struct field ${field} of type ${type}`
   return invalid(index, `json: cannot unmarshal ${what} into ${target}`)
 }
 
-/** Go's name for the kind of a JSON value. */
+/** Returns Go's name for the kind of a JSON value, as used in error messages. */
 export function goKind(value: unknown): string {
   if (Array.isArray(value)) return 'array'
   if (typeof value === 'boolean') return 'bool'
   return typeof value
 }
 
-/** Addresses and hashes. */
+/** Decodes hex of exactly `length` bytes, such as an address or hash. */
 export function fixedBytes(value: unknown, length: number, into: Into): Uint8Array {
   if (typeof value !== 'string') throw cannot('non-string', into)
   const text = withSmallPrefix(value)
@@ -50,7 +52,12 @@ export function fixedBytes(value: unknown, length: number, into: Into): Uint8Arr
   throw cannot('invalid hex string', into)
 }
 
-/** Bytes of any length. */
+/**
+ * Decodes hex bytes of any length, as `hexutil.Bytes` does.
+ *
+ * @param allocate provides the array for the result
+ * @throws RpcFailure
+ */
 export function anyBytes(value: unknown, into: Into, allocate?: (length: number) => Uint8Array): Uint8Array {
   if (typeof value !== 'string') throw cannot('non-string', into)
   if (value === '') return new Uint8Array(0)
@@ -61,7 +68,11 @@ export function anyBytes(value: unknown, into: Into, allocate?: (length: number)
   throw cannot(writtenSize(text) % 2 !== 0 ? 'hex string of odd length' : 'invalid hex string', into)
 }
 
-/** A quantity of at most `bits`. */
+/**
+ * Decodes a hex quantity of at most `bits` bits, as `hexutil.Big` and `hexutil.Uint64` do.
+ *
+ * @throws RpcFailure
+ */
 export function quantity(value: unknown, bits: number, into: Into): bigint {
   if (typeof value !== 'string') throw cannot('non-string', into)
   if (value === '') return 0n

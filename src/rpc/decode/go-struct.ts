@@ -1,26 +1,29 @@
 /**
- * Decodes objects like Go's encoding/json decodes structs. Fields are read in the order of the text, the case
- * of their names does not matter, and unknown fields are ignored. A value of the wrong kind is an error only
- * after the whole object was read. An error of a type's own UnmarshalJSON ends the decoding at once.
+ * Decodes JSON objects as Go's encoding/json decodes structs, so that errors match geth's.
+ *
+ * Fields are read in source order, names match case-insensitively, and unknown fields are ignored. A type
+ * mismatch is reported only after the whole object has been read, whereas an error from a type's own
+ * UnmarshalJSON stops decoding immediately.
  */
 import type { RpcFailure } from '#rpc/errors.ts'
 import { cannot, goKind, type Into } from './geth-hex.ts'
 
-/** The first error about a wrong kind within one json.Unmarshal. */
+/** Holds the first type mismatch of one json.Unmarshal, which is reported when decoding ends. */
 export interface Remembered {
   error?: RpcFailure
 }
 
-/** Where a struct is: a parameter of its own, or, with `field`, in that field of another struct. */
+/** Location of a struct: a parameter itself or, with `field`, a field of another struct. */
 export type StructPlace = Omit<Into, 'type'>
 
-/** Go's name for a field in errors: its struct, then all the fields that lead to it. */
+/** Returns Go's name for a field in errors: its struct, followed by the path of fields that leads to it. */
 export function fieldName(struct: string, name: string, { field: outer }: StructPlace): string {
   return outer === undefined ? `${struct}.${name}` : `${struct}${outer.slice(outer.indexOf('.'))}.${name}`
 }
 
 /**
- * Runs one json.Unmarshal.
+ * Runs `read` as one json.Unmarshal, then throws the first type mismatch that it recorded.
+ *
  * @throws RpcFailure
  */
 export function reading<T>(read: (remembered: Remembered) => T): T {
@@ -30,7 +33,10 @@ export function reading<T>(read: (remembered: Remembered) => T): T {
   return out
 }
 
-/** The fields of an object that are in `names`, in the order of the text. A null value stays null. */
+/**
+ * Returns the fields of `json` that are in `names`, in source order and under their canonical names. Null
+ * values are included.
+ */
 export function structFields<Name extends string>(
   json: object,
   names: ReadonlyMap<string, Name>,
@@ -43,36 +49,41 @@ export function structFields<Name extends string>(
   return fields
 }
 
-/** The field that a key belongs to; undefined for an unknown key. */
+/** Returns the field that a JSON key refers to, or undefined for an unknown key. */
 export function nameOf<Name extends string>(names: ReadonlyMap<string, Name>, key: string): Name | undefined {
   return names.get(key) ?? names.get(folded(key))
 }
 
-/** The fields of a struct by name, by the form that clients send, and by the folded form. */
+/**
+ * Builds the key lookup for a struct's fields. Each field is found by its name, its lower camel case form and
+ * its case-folded form.
+ */
 export function fieldNames<Name extends string>(...names: readonly Name[]): ReadonlyMap<string, Name> {
   const sent = (name: string): string => name.charAt(0).toLowerCase() + name.slice(1)
   return new Map(names.flatMap((name) => [name, sent(name), folded(name)].map((key) => [key, name] as const)))
 }
 
 /**
- * Folds a key like Go, where the letter ſ (U+017F) equals s. Lower case already turns the Kelvin sign into k.
+ * Case-folds a key as Go does, where the letter ſ (U+017F) equals s. Lower-casing already turns the Kelvin
+ * sign into k.
  */
 function folded(key: string): string {
   return key.toLowerCase().replaceAll('\u017f', 's')
 }
 
+/** Returns true for a JSON object, and false for null, arrays and primitives. */
 export function isPlainObject(value: unknown): value is object {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
-/** The value if it is an object. Otherwise remembers an error and returns undefined. */
+/** Returns the value if it is an object. Otherwise records a type mismatch and returns undefined. */
 export function objectOf(value: unknown, into: Into, remembered: Remembered): object | undefined {
   if (isPlainObject(value)) return value
   remembered.error ??= cannot(goKind(value), into)
   return undefined
 }
 
-/** The value if it is a list. Otherwise remembers an error and returns undefined. */
+/** Returns the value if it is an array. Otherwise records a type mismatch and returns undefined. */
 export function listOf(value: unknown, into: Into, remembered: Remembered): readonly unknown[] | undefined {
   if (Array.isArray(value)) return value
   remembered.error ??= cannot(goKind(value), into)

@@ -1,5 +1,5 @@
 /**
- * geth's StateOverride and BlockOverrides: the state and block values that a call may override
+ * Decodes the state and block overrides of a call: geth's `StateOverride` and `BlockOverrides`
  * (internal/ethapi/override).
  */
 import type { Withdrawal } from '#chain/block/frame.ts'
@@ -32,7 +32,7 @@ interface Field {
 }
 
 interface Struct {
-  /** geth's. */
+  /** Name of the struct in geth. */
   readonly name: string
   readonly fields: Readonly<Record<string, Field>>
   readonly names: ReadonlyMap<string, string>
@@ -68,12 +68,17 @@ function struct(name: string, fields: Readonly<Record<string, Field>>): Struct {
   return { name, fields, names: fieldNames(...Object.keys(fields)) }
 }
 
-/** Overrides by lower-case address. If an address is given twice in different case, the later one counts. */
+/**
+ * Decodes parameter `index` as state overrides, keyed by lower-case address. If an address appears twice in
+ * different case, the later entry wins.
+ *
+ * @throws RpcFailure
+ */
 export function stateOverrides(value: unknown, index: number): StateOverrides {
   return reading((remembered) => accountOverrides(value, { index }, remembered))
 }
 
-/** The same at a place inside another object. */
+/** Decodes state overrides that may be nested in another object, at `location`. */
 export function accountOverrides(value: unknown, place: StructPlace, remembered: Remembered): StateOverrides {
   const out = new Map<Hex, AccountOverride>()
   const json = objectOf(value, { ...place, type: 'override.StateOverride' }, remembered)
@@ -86,23 +91,35 @@ export function accountOverrides(value: unknown, place: StructPlace, remembered:
   return out
 }
 
+/**
+ * Decodes parameter `index` as block overrides.
+ *
+ * @throws RpcFailure if they are invalid or a number exceeds {@link BITS}
+ */
 export function blockOverrides(value: unknown, index: number): HeaderOverrides {
   return supported(reading((remembered) => headerOverrides(value, { index }, remembered)))
 }
 
-/** Overrides with numbers of any size. */
+/** Block overrides before their numbers are range-checked. */
 export type WrittenBlock = Omit<HeaderOverrides, 'number' | 'timestamp'> & {
   readonly number?: bigint
   readonly timestamp?: bigint
 }
 
-/** The same at a place inside another object, before {@link supported}. */
+/**
+ * Decodes block overrides that may be nested in another object. Pass the result to {@link
+ * checkBlockOverrides}.
+ */
 export function headerOverrides(value: unknown, place: StructPlace, remembered: Remembered): WrittenBlock {
   const json = objectOf(value, { ...place, type: 'override.BlockOverrides' }, remembered)
   return readFields(json ?? {}, BLOCK, place, remembered)
 }
 
-/** @throws RpcFailure where a number is above {@link BITS} */
+/**
+ * Range-checks block overrides and converts the block number and time to numbers.
+ *
+ * @throws RpcFailure if a value exceeds {@link BITS}
+ */
 export function supported(given: WrittenBlock): HeaderOverrides {
   const number = small(given.number, 'Number')
   const timestamp = small(given.timestamp, 'Time')
@@ -118,7 +135,7 @@ export function supported(given: WrittenBlock): HeaderOverrides {
 
 const WITHDRAWAL = fieldNames('index', 'validatorIndex', 'address', 'amount')
 
-/** types.Withdrawal. A field that is not there is zero. */
+/** Decodes geth's `types.Withdrawal`. Missing fields are zero. */
 function withdrawal(value: unknown, into: (type: string) => Into, remembered: Remembered): Withdrawal {
   const out: { -readonly [Name in keyof Withdrawal]: Withdrawal[Name] } = {
     index: 0n,
@@ -167,8 +184,8 @@ function slots(
 }
 
 /**
- * Limits in bits. Block numbers and times are exact only up to 2^53, and the core has fixed sizes for fees.
- * No real chain reaches these values.
+ * Limits in bits. Block numbers and times are exact only up to 2^53, and the WebAssembly module uses fixed
+ * sizes for fees. No real chain reaches these values.
  */
 const BITS = { Number: 53n, Time: 53n, BaseFeePerGas: 64n, BlobBaseFee: 128n } as const
 

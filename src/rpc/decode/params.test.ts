@@ -1,4 +1,7 @@
-/** The table of rpc-errors.md §4.2; about 900 more cases are recorded from geth in test/conformance. */
+/**
+ * Tests parameter decoding against geth's error messages. test/conformance has about 900 more cases recorded
+ * from geth.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
@@ -186,12 +189,12 @@ function into(what: string, type: string): string {
 }
 
 for (const [what, read, message] of refusals) {
-  test(`${what}: refused with the error of geth`, () => {
+  test(`parameter decoding returns geth's error: ${what}`, () => {
     assert.deepEqual(refusalOf(read), { code: -32602, message })
   })
 }
 
-test('all fields of a call are read', () => {
+test('callObject decodes every field', () => {
   const call = callObject(
     {
       from: A,
@@ -232,7 +235,7 @@ test('all fields of a call are read', () => {
   })
 })
 
-test('state overrides have lower-case addresses, and block overrides have Drover’s names', () => {
+test('stateOverrides lower-cases addresses, and blockOverrides maps fields to Drover’s names', () => {
   const state = stateOverrides(
     { [A.toUpperCase().replace('0X', '0x')]: { balance: '0x5', stateDiff: { [H]: H } } },
     0,
@@ -248,7 +251,7 @@ test('state overrides have lower-case addresses, and block overrides have Drover
   })
 })
 
-test('a block is given as a tag, a number, a hash or an object of EIP-1898', () => {
+test('blockSelector accepts a tag, a number, a hash or an EIP-1898 object', () => {
   const hash = { kind: 'hash', hash: H, requireCanonical: false }
   assert.deepEqual(blockPlace('safe', 0), { kind: 'tag', tag: 'safe' })
   assert.deepEqual(blockPlace('0x10', 0), { kind: 'number', number: 16 })
@@ -260,7 +263,7 @@ test('a block is given as a tag, a number, a hash or an object of EIP-1898', () 
   })
 })
 
-test('quantities and storage keys are decoded to their values', () => {
+test('decoders return the values of quantities and storage keys', () => {
   fc.assert(
     fc.property(fc.bigInt({ min: 0n, max: 2n ** 256n - 1n }), (n) => {
       const text = `0x${n.toString(16)}`
@@ -271,7 +274,7 @@ test('quantities and storage keys are decoded to their values', () => {
   )
 })
 
-test('the case of field names does not matter, and block numbers above 2^53 stay exact', () => {
+test('decoders match field names case-insensitively and keep block numbers above 2^53 exact', () => {
   assert.deepEqual(callObject({ FROM: A, GaS: '0x5' }, 0), { from: fromHex(A), gas: 5n })
   assert.deepEqual(blockPlace({ blocknumber: '0x5' }, 0), { kind: 'number', number: 5 })
   assert.deepEqual(numberPlace('0x7fffffffffffffff', 0), {
@@ -281,7 +284,7 @@ test('the case of field names does not matter, and block numbers above 2^53 stay
   })
 })
 
-test('a block override that is too large for Drover’s numbers is refused', () => {
+test('blockOverrides rejects numbers above the supported range', () => {
   const above = (override: object): string => refusalOf(() => blockOverrides(override, 0)).message
   assert.match(above({ number: `0x${(2n ** 53n).toString(16)}` }), /"Number" of 2\^53/)
   assert.match(above({ baseFeePerGas: `0x${(2n ** 64n).toString(16)}` }), /"BaseFeePerGas" of 2\^64/)

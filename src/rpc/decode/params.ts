@@ -1,6 +1,6 @@
 /**
- * Decodes parameters by position. Each method lists its parameters, and hand-written decoders refuse invalid
- * ones with geth's messages (`-32602 invalid argument N: …`). The first invalid parameter is reported.
+ * Decodes positional JSON-RPC parameters. Each method lists its parameters, and hand-written decoders reject
+ * the first invalid one with geth's message (`-32602 invalid argument N: …`).
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { fromHex, type Hex, toHex, utf8 } from '#lib/bytes.ts'
@@ -9,7 +9,7 @@ import { cannot, decodeNumber, fixedBytes, goKind, invalid, quantity } from './g
 import { fieldNames, listOf, objectOf, reading, structFields } from './go-struct.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 
-/** The decoder of one position. */
+/** The decoder of one positional parameter. */
 export interface Param<T> {
   readonly read: (value: unknown, index: number) => T
   /** The value for an absent or null parameter. Without it, the parameter is required. */
@@ -17,15 +17,21 @@ export interface Param<T> {
 }
 type Values<S extends readonly Param<unknown>[]> = { [K in keyof S]: S[K] extends Param<infer T> ? T : never }
 
+/** Declares a parameter that must be present and not null. */
 export function required<T>(read: Param<T>['read']): Param<T> {
   return { read }
 }
 
+/** Declares a parameter that defaults to `absent` if it is missing or null. */
 export function optional<T>(read: Param<T>['read'], absent: T): Param<T> {
   return { read, absent: { value: absent } }
 }
 
-/** @throws RpcFailure */
+/**
+ * Decodes `params` with one decoder per position and returns the values as a tuple.
+ *
+ * @throws RpcFailure if `params` is not an array, or an argument is missing, invalid or surplus
+ */
 export function readParams<const S extends readonly Param<unknown>[]>(
   params: unknown,
   ...shape: S
@@ -48,7 +54,7 @@ export function readParams<const S extends readonly Param<unknown>[]>(
 
 export type Tag = 'latest' | 'safe' | 'finalized' | 'earliest' | 'pending'
 
-/** A block as users specify it (EIP-1898). */
+/** Selects a block by tag, number or hash (EIP-1898). */
 export type BlockPlace =
   | { readonly kind: 'tag'; readonly tag: Tag }
   /**
@@ -64,34 +70,39 @@ export const LATEST = { kind: 'tag', tag: 'latest' } as const satisfies NumberPl
 const INT64_MAX = 2n ** 63n - 1n
 const HASH_CHARACTERS = 66
 
+/** Decodes a 20-byte address (geth's `common.Address`). */
 export function address(value: unknown, index: number): Uint8Array {
   return fixedBytes(value, 20, { index, type: 'common.Address' })
 }
 
+/** Decodes a 32-byte hash (geth's `common.Hash`) to bytes. */
 export function hash32(value: unknown, index: number): Uint8Array {
   return fixedBytes(value, 32, { index, type: 'common.Hash' })
 }
 
+/** Validates a 32-byte hash and returns it as lower-case hex. */
 export function blockHash(value: unknown, index: number): BlockHash {
   hash32(value, index)
   return (value as string).toLowerCase() as BlockHash
 }
 
+/** Decodes a JSON boolean. */
 export function boolean(value: unknown, index: number): boolean {
   if (typeof value === 'boolean') return value
   throw cannot(goKind(value), { index, type: 'bool' })
 }
 
+/** Decodes a 64-bit hex quantity (geth's `hexutil.Uint`) to a number. Values above 2^53 lose precision. */
 export function hexUint(value: unknown, index: number): number {
   return Number(quantity(value, 64, { index, type: 'hexutil.Uint' }))
 }
 
-/** rpc.BlockNumber: a tag or a number. */
+/** Decodes a block tag or number (geth's `rpc.BlockNumber`). */
 export function numberPlace(value: unknown, index: number): NumberPlace {
   return placeOf(value, index, 'block number larger than int64')
 }
 
-/** rpc.BlockNumberOrHash: a tag, a number, a hash, or EIP-1898's object. */
+/** Decodes a block tag, number, hash or EIP-1898 object (geth's `rpc.BlockNumberOrHash`). */
 export function blockPlace(value: unknown, index: number): BlockPlace {
   if (typeof value === 'object') return eip1898(value as Record<string, unknown>, index)
   if (typeof value !== 'string') throw cannot(goKind(value), { index, type: 'string' })
@@ -102,7 +113,7 @@ export function blockPlace(value: unknown, index: number): BlockPlace {
   return { kind: 'hash', hash: blockHash(value, index), requireCanonical: false }
 }
 
-/** geth counts bytes of UTF-8. Each UTF-16 unit has up to three of them. */
+/** Compares the length in UTF-8 bytes, as geth does. A UTF-16 code unit takes up to three bytes. */
 function isAsLongAsHash(text: string): boolean {
   const { length } = text
   return length <= HASH_CHARACTERS && 3 * length >= HASH_CHARACTERS && utf8(text).length === HASH_CHARACTERS
@@ -149,7 +160,7 @@ function placeOf(value: unknown, index: number, tooHigh: string): NumberPlace {
 }
 const MAX_SAFE = BigInt(Number.MAX_SAFE_INTEGER)
 
-/** eth_getStorageValues' keys, by address. */
+/** Decodes the storage keys of `eth_getStorageValues`, as pairs of an address and its keys. */
 export function slotsByAddress(
   value: unknown,
   index: number,
@@ -164,14 +175,16 @@ export function slotsByAddress(
   })
 }
 
+/** Decodes a JSON string. */
 export function string(value: unknown, index: number): string {
   if (typeof value === 'string') return value
   throw cannot(goKind(value), { index, type: 'string' })
 }
 
 /**
- * eth_getStorageAt's key: up to 32 bytes of hex, short forms too. Callers check it after all parameters were
- * decoded, as geth does.
+ * Decodes a storage key of up to 32 bytes of hex and left-pads it to 32 bytes. Call it after all parameters
+ * are decoded, as geth does in `eth_getStorageAt`.
+ *
  * @throws RpcFailure
  */
 export function storageKey(text: string): Uint8Array {
@@ -183,14 +196,16 @@ export function storageKey(text: string): Uint8Array {
   return fromHex(`0x${digits.padStart(64, '0')}`)
 }
 
-/** A slot of eth_getProof, and its key in the answer. */
+/** A storage key of `eth_getProof`, and its spelling in the response. */
 export interface ProofKey {
   readonly key: Uint8Array
   /** 32 bytes of hex if the request had that many, else a quantity. */
   readonly text: Hex
 }
 
-/** eth_getProof's slots. Go decodes null as the empty string. */
+/**
+ * Decodes an array of strings, such as the keys of `eth_getProof`. As in Go, null becomes the empty string.
+ */
 export function strings(value: unknown, index: number): readonly string[] {
   return reading((remembered) =>
     (listOf(value, { index, type: '[]string' }, remembered) ?? []).map((each) => {
@@ -202,8 +217,9 @@ export function strings(value: unknown, index: number): readonly string[] {
 }
 
 /**
- * Decodes each key like {@link storageKey}.
- * @throws RpcFailure
+ * Decodes the storage keys of `eth_getProof`, each as {@link storageKey} does.
+ *
+ * @throws RpcFailure if a key is invalid or there are too many
  */
 export function proofKeys(texts: readonly string[]): readonly ProofKey[] {
   if (texts.length > PROOF_KEYS_MAX)

@@ -1,4 +1,4 @@
-/** geth's simOpts: what eth_simulateV1 is to simulate. */
+/** Decodes the request of `eth_simulateV1` (geth's `simOpts`). */
 import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
 import { accountOverrides, headerOverrides, supported, type WrittenBlock } from './overrides.ts'
 import { type CallObject, transactionArgs } from './call-object.ts'
@@ -33,6 +33,11 @@ type WrittenCalls = Omit<BlockOfCalls, 'block'> & { readonly block: WrittenBlock
 const REQUEST = fieldNames('BlockStateCalls', 'TraceTransfers', 'Validation', 'ReturnFullTransactions')
 const BLOCK = fieldNames('BlockOverrides', 'StateOverrides', 'Calls')
 
+/**
+ * Decodes parameter `index` as the blocks and options of `eth_simulateV1`.
+ *
+ * @throws RpcFailure
+ */
 export function simulationRequest(value: unknown, index: number): SimulationRequest {
   const written = reading((remembered) => requestFields(value, index, remembered))
   return {
@@ -41,7 +46,10 @@ export function simulationRequest(value: unknown, index: number): SimulationRequ
   }
 }
 
-/** No simulation reaches a number above 2^53, so its exact value does not matter. */
+/**
+ * Range-checks block overrides, clamping the block number: no simulation gets beyond 2^53, so the exact value
+ * does not matter.
+ */
 function supportedBlock(block: WrittenBlock): HeaderOverrides {
   const { number } = block
   const highest = BigInt(Number.MAX_SAFE_INTEGER)
@@ -92,7 +100,10 @@ function blockOfCalls(json: object, outer: StructPlace, remembered: Remembered):
   return out
 }
 
-/** Reads the structs of a list one at a time, so that errors are met in Go's order. As in Go, null is an empty list or struct. */
+/**
+ * Decodes a list of structs one at a time, so that errors occur in Go's order. As in Go, null is an empty
+ * list or struct.
+ */
 function structList<T>(
   value: unknown,
   {

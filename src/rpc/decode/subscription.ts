@@ -28,12 +28,12 @@ export type Subscribed =
   | { readonly kind: 'transactionReceipts'; readonly transactions: readonly BlockHash[] }
   | { readonly kind: 'syncing' }
 
-/** The blocks after `start`, up to `end`. */
+/** A `traceChain` subscription to the blocks after `start`, up to and including `end`. */
 export interface TracedChain {
   readonly kind: 'traceChain'
   readonly start: NumberPlace
   readonly end: NumberPlace
-  /** As the user wrote it. */
+  /** The tracer options as the caller sent them. */
   readonly config: unknown
 }
 
@@ -75,6 +75,8 @@ const KINDS: Readonly<Record<Subscribed['kind'], (params: unknown) => Subscribed
 const NAME = required(string)
 
 /**
+ * Decodes the parameters of a subscribe call.
+ *
  * @param method `eth_subscribe` or `debug_subscribe`; other namespaces have no subscriptions
  * @throws RpcFailure
  */
@@ -102,20 +104,25 @@ function noSubscription(name: string, namespace: string): RpcFailure {
   return new RpcFailure({ code: CODE.methodNotFound, message })
 }
 
-/** The id of a subscription to end. @throws RpcFailure */
+/**
+ * Decodes the parameters of an unsubscribe call and returns the subscription id.
+ *
+ * @throws RpcFailure
+ */
 export function unsubscribed(params: unknown): string {
   return readParams(params, subscriptionId)[0]
 }
-/** Of a subscription or a filter. */
+/** Decodes the id of a subscription or filter. */
 export const subscriptionId: Param<string> = required((value, index) => {
   if (typeof value === 'string') return value
   throw cannot(goKind(value), { index, type: 'rpc.ID' })
 })
 
 /**
- * A filter as criteria for new logs. Its block range limits the delivered logs, and history is never sent. A
- * block hash has no meaning here.
- * @throws RpcFailure
+ * Converts a log filter to the criteria for new logs. The block range only restricts which new logs are
+ * delivered: past logs are never sent, and a block hash is ignored.
+ *
+ * @throws RpcFailure if the filter has too many alternatives or an unsupported range
  */
 export function deliveredLogs(filter: LogFilter): DeliveredLogs {
   checkAlternatives(filter)

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { durationMs, traceCallConfig } from './trace-config.ts'
 
-test('a duration is read as Go reads it, and one without an end is refused before it is split', () => {
+test('durationMs parses Go durations and rejects an overlong one before splitting it', () => {
   for (const [text, ms] of [
     ['1m30s', 90_000],
     ['-1.5h', -5_400_000],
@@ -14,7 +14,7 @@ test('a duration is read as Go reads it, and one without an end is refused befor
     assert.throws(() => durationMs(text), /time: invalid duration "/)
 })
 
-test("the options of debug_traceCall have geth's names", () => {
+test("traceCallConfig uses geth's option names", () => {
   const address = `0x${'11'.repeat(20)}` as const
   const given = {
     blockOverrides: { number: '0x5' },

@@ -1,17 +1,20 @@
-/** geth's TraceConfig and TraceCallConfig (eth/tracers/api.go): what the methods debug_trace… take last. */
+/**
+ * Decodes the options of the `debug_trace*` methods: geth's `TraceConfig` and `TraceCallConfig`
+ * (eth/tracers/api.go).
+ */
 import { failed } from '#rpc/errors.ts'
 import { cannot, goKind, type Into, quantity } from './geth-hex.ts'
 import { fieldNames, objectOf, reading, type Remembered, structFields } from './go-struct.ts'
 import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
 import { accountOverrides, headerOverrides, supported } from './overrides.ts'
 
-/** Of the default tracer, which tells single steps. */
+/** Options of the default tracer (the struct logger), which reports every opcode. */
 export interface StepOptions {
   readonly enableMemory?: boolean
   readonly disableStack?: boolean
   readonly disableStorage?: boolean
   readonly enableReturnData?: boolean
-  /** Bytes of the steps' text. 0: no limit, below 0: no step. */
+  /** Maximum size of the output in bytes. 0 means no limit, and a negative value means no steps. */
   readonly limit?: number
 }
 
@@ -19,7 +22,7 @@ export interface TraceConfig extends StepOptions {
   readonly tracer?: string
   /** A Go duration, read by {@link durationMs}. */
   readonly timeout?: string
-  /** Only the tracer knows what this is. */
+  /** Tracer-specific options, passed on without decoding. */
   readonly tracerConfig?: unknown
 }
 
@@ -59,15 +62,27 @@ const CALL_FIELDS = {
   TxIndex: ['txIndex', (value, into) => quantity(value, 64, { ...into, type: 'hexutil.Uint' })],
 } as const satisfies Record<string, readonly [ours: string, read: Read]>
 
+/**
+ * Decodes parameter `index` as geth's `TraceConfig`.
+ *
+ * @throws RpcFailure
+ */
 export function traceConfig(value: unknown, index: number): TraceConfig {
   return read(value, { index, type: 'tracers.TraceConfig' }, FIELDS)
 }
 
+/**
+ * Decodes parameter `index` as geth's `TraceCallConfig`, which adds overrides and `txIndex` to `TraceConfig`.
+ *
+ * @throws RpcFailure
+ */
 export function traceCallConfig(value: unknown, index: number): TraceCallConfig {
   return read(value, { index, type: 'tracers.TraceCallConfig' }, CALL_FIELDS)
 }
 
-/** Go names the structs around a field that are embedded in the one that it reads. */
+/**
+ * Returns a field's path as Go prints it in errors, including the embedded structs that contain the field.
+ */
 function pathOf(name: string, struct: string): string {
   const within = name in STEP_FIELDS ? `Config.${name}` : name
   return struct === 'TraceCallConfig' && name in FIELDS
@@ -104,12 +119,13 @@ const UNITS_MS: Readonly<Record<string, number>> = {
   ns: 1e-6, us: 1e-3, µs: 1e-3, μs: 1e-3, ms: 1, s: 1_000, m: 60_000, h: 3_600_000,
 } // biome-ignore format: one table
 
-/** No real duration is longer, and splitting a text takes a hundred times its size in memory. */
+/** No real duration is longer, and splitting a string takes a hundred times its size in memory. */
 const DURATION_CHARACTERS_MAX = 1_000
 
 /**
- * Go's time.ParseDuration: `1m30s`, `300ms`, `-1.5h`.
- * @throws RpcFailure
+ * Parses a duration such as `1m30s`, `300ms` or `-1.5h` into milliseconds, as Go's `time.ParseDuration` does.
+ *
+ * @throws RpcFailure with Go's message
  */
 export function durationMs(text: string): number {
   const quoted = JSON.stringify(text)

@@ -1,4 +1,4 @@
-/** The filter of Parity's trace_filter. */
+/** Decodes the filter object of Parity's `trace_filter`. */
 import { failed } from '#rpc/errors.ts'
 import { objectOf, listOf, reading } from './go-struct.ts'
 import { address, LATEST, type NumberPlace, numberPlace } from './params.ts'
@@ -6,17 +6,21 @@ import { address, LATEST, type NumberPlace, numberPlace } from './params.ts'
 export interface TraceFilter {
   readonly from: NumberPlace
   readonly to: NumberPlace
-  /** Senders and recipients of the frame; an empty list matches any address. */
+  /** Senders and recipients of a call frame. An empty list matches any address. */
   readonly fromAddresses: readonly Uint8Array[]
   readonly toAddresses: readonly Uint8Array[]
-  /** Whether one of the lists has to match, or both. */
+  /** `union` requires one of the two lists to match, and `intersection` both. */
   readonly mode: 'union' | 'intersection'
-  /** Matching traces that are left out first. */
+  /** Number of matching traces to skip. */
   readonly after: number
   readonly count: number
 }
 
-/** @throws RpcFailure */
+/**
+ * Decodes parameter `index` as a trace filter. The range defaults to the latest block.
+ *
+ * @throws RpcFailure
+ */
 export function traceFilter(value: unknown, index: number): TraceFilter {
   return reading((remembered) => {
     const into = { index, type: 'TraceFilter' }
@@ -27,7 +31,7 @@ export function traceFilter(value: unknown, index: number): TraceFilter {
       )
     const { mode = 'union' } = json
     if (mode !== 'union' && mode !== 'intersection')
-      throw failed('invalidParams', `invalid argument ${index}: mode is union or intersection`)
+      throw failed('invalidParams', `invalid argument ${index}: mode must be union or intersection`)
     return {
       from: numberPlace(json['fromBlock'] ?? LATEST.tag, index),
       to: numberPlace(json['toBlock'] ?? LATEST.tag, index),
@@ -43,5 +47,5 @@ export function traceFilter(value: unknown, index: number): TraceFilter {
 function wholeNumber(value: unknown, index: number): number {
   const number = typeof value === 'string' && /^0x[0-9a-f]+$/i.test(value) ? Number(value) : value
   if (typeof number === 'number' && Number.isSafeInteger(number) && number >= 0) return number
-  throw failed('invalidParams', `invalid argument ${index}: after and count are whole numbers`)
+  throw failed('invalidParams', `invalid argument ${index}: after and count must be non-negative integers`)
 }

@@ -1,6 +1,6 @@
 /**
- * Encodes blocks directly as JSON bytes. The slow twin, blockJson in encode.ts, has the same fields in the
- * same order.
+ * Fast path that encodes blocks directly as JSON bytes. It must produce the same fields in the same order as
+ * the reference encoder, `blockJson` in encode.ts.
  */
 import type { Withdrawal } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -11,7 +11,7 @@ import type { EncodedResult } from '#rpc/answer.ts'
 import { encodedJson, JSON_TEXT, type JsonBytes } from './json-bytes.ts'
 import { type TransactionPlace, transactionPlace, writeTransaction } from './transaction-bytes.ts'
 
-/** A block whose transactions are still in their canonical bytes. */
+/** A block whose transactions are still in their canonical encoding. */
 export interface RawBlockParts {
   readonly header: Header
   /** `hashes`, `transactions` and `senders` have the same length and order. */
@@ -24,7 +24,11 @@ export interface RawBlockParts {
   readonly extraOf?: TransactionPlace['extraOf']
 }
 
-/** @param pace asked before each transaction */
+/**
+ * Encodes a block as the result of `eth_getBlockBy*`, with full transactions or their hashes.
+ *
+ * @param pace called before each full transaction; it may throw to stop the encoding
+ */
 export function encodedBlock(
   block: RawBlockParts,
   transactions: 'full' | 'hashes',

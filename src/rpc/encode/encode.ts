@@ -1,4 +1,7 @@
-/** Blocks, transactions, receipts and logs as JSON values, field by field in the format of geth 1.17. */
+/**
+ * Reference encoders that convert blocks, transactions, receipts and logs to JSON values, field by field in
+ * the format of geth 1.17.
+ */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { logsBloom } from '#chain/transaction/bloom.ts'
 import type { Withdrawal } from '#chain/block/frame.ts'
@@ -19,11 +22,12 @@ export type Json =
   | readonly Json[]
   | { readonly [key: string]: Json | undefined }
 
+/** Formats a non-negative integer as a JSON-RPC quantity: hex without leading zeros. */
 export function quantityText(value: bigint | number): Hex {
   return `0x${value.toString(16)}`
 }
 
-/** The quantity of a big-endian integer. No bytes mean zero. */
+/** Formats the big-endian integer in `bytes[from, to)` as a quantity. An empty range is zero. */
 export function quantityOfBytes(bytes: Uint8Array, from = 0, to = bytes.length): Hex {
   let first = from
   while (first < to && bytes[first] === 0) first++
@@ -31,7 +35,7 @@ export function quantityOfBytes(bytes: Uint8Array, from = 0, to = bytes.length):
   return (bytes[first] as number) < 16 ? toOddHex(bytes, first, to) : toHex(bytes, first, to)
 }
 
-/** The block of a transaction or log. */
+/** The block that contains a transaction or log. */
 export interface Place {
   readonly blockHash: BlockHash
   readonly blockNumber: number
@@ -39,6 +43,7 @@ export interface Place {
   readonly timestamp: number
 }
 
+/** Extracts the hash, number and timestamp that transactions and logs report for their block. */
 export function placeOf(header: Header): Place {
   return { blockHash: header.hash, blockNumber: header.number, timestamp: header.timestamp }
 }
@@ -52,6 +57,7 @@ export interface BlockParts {
   readonly size: number
 }
 
+/** Encodes a block as the result of `eth_getBlockBy*`, with full transactions or their hashes. */
 export function blockJson(block: BlockParts, transactions: 'full' | 'hashes'): Json {
   const { header } = block
   // Not a spread, which costs several times as much where fields follow it.
@@ -70,6 +76,9 @@ export function blockJson(block: BlockParts, transactions: 'full' | 'hashes'): J
     : json
 }
 
+/**
+ * Encodes a header as the result of `eth_getHeaderBy*`. Fields of forks that the header predates are omitted.
+ */
 export function headerJson(h: Header): { [key: string]: Json } {
   const json: { [key: string]: Json } = {
     number: quantityText(h.number),
@@ -100,7 +109,7 @@ export function headerJson(h: Header): { [key: string]: Json } {
   return json
 }
 
-/** An ommer in geth's format: a block that consists only of its header. */
+/** Encodes an ommer as geth does: as a block that consists only of its header. */
 export function ommerJson(ommer: Header): Json {
   // Two bytes for the empty lists, and three for the list prefix. Every header is long enough for a prefix of
   // three bytes.
@@ -116,7 +125,7 @@ export function withdrawalJson({ index, validatorIndex, address, amount }: Withd
   }
 }
 
-/** The price per gas that the sender paid in a block with this base fee. */
+/** Returns the price per gas that the sender paid in a block with this base fee. */
 export function effectiveGasPrice(t: Transaction, baseFee: bigint | undefined): bigint {
   if ('gasPrice' in t) return t.gasPrice
   const { maxFeePerGas, maxPriorityFeePerGas } = t
@@ -124,6 +133,7 @@ export function effectiveGasPrice(t: Transaction, baseFee: bigint | undefined): 
   return price < maxFeePerGas ? price : maxFeePerGas
 }
 
+/** Encodes the transaction at `index` of a block as the result of `eth_getTransactionBy*`. */
 export function transactionJson(
   t: Transaction,
   sender: Uint8Array,
@@ -152,7 +162,7 @@ export function transactionJson(
   }
 }
 
-/** The members that a system transaction has beside those of `transactionJson`, or in their place. */
+/** Returns the fields that a system transaction adds to, or overrides in, the output of `transactionJson`. */
 export function systemFields(t: Transaction, extra: readonly bigint[] = []): Record<string, Json> {
   return fieldsJson({ nonce: effectiveNonce(t, extra), ...systemTypeOf(t.type)?.rpcFields?.(t.raw, extra) })
 }
@@ -164,6 +174,7 @@ export function fieldsJson(fields: RpcFields): Record<string, Json> {
   return json
 }
 
+/** Encodes an EIP-2930 access list. */
 export function accessListJson(list: readonly AccessListItem[]): Json {
   return list.map(({ address, storageKeys }) => ({
     address: toHex(address),
@@ -171,7 +182,7 @@ export function accessListJson(list: readonly AccessListItem[]): Json {
   }))
 }
 
-/** The fields that not all types have. */
+/** Returns the fields that depend on the transaction type. */
 export function typedFields(t: Transaction): { [key: string]: Json } {
   const out: { [key: string]: Json } = {}
   if (t.chainId !== undefined) out['chainId'] = quantityText(t.chainId)
@@ -211,6 +222,7 @@ export interface ReceiptParts {
   readonly blobGasPrice: bigint | undefined
 }
 
+/** Encodes a receipt and its logs as the result of `eth_getTransactionReceipt`. */
 export function receiptJson({
   header,
   transaction,
@@ -251,6 +263,7 @@ export function receiptJson({
   }
 }
 
+/** Encodes a log with `removed: false`. `logIndex` is its index in the block. */
 export function logJson(
   log: Log,
   place: Place,

@@ -1,11 +1,15 @@
-/** The answer of eth_fillTransaction: an unsigned transaction, as Go's types.Transaction writes itself. */
+/** Encodes the result of `eth_fillTransaction`. */
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type Json, quantityText, typedFields } from './encode.ts'
 
+/**
+ * Encodes an unsigned transaction as `{ raw, tx }`, where `tx` has the JSON form of geth's
+ * `types.Transaction`.
+ */
 export function filledTransactionJson(t: Transaction): Json {
   const typed = t.type === 0 ? {} : typedFields(t)
-  // Unlike in a block, this list may be empty, and Go leaves it out.
+  // Unlike in a mined transaction, this list may be empty, and Go then omits it.
   if (t.type === 4 && t.authorizationList.length === 0) delete typed['authorizationList']
   return {
     raw: toHex(t.raw),

@@ -8,7 +8,7 @@ function filled(byte: number, length = LONG) {
   return encodedJson((out) => void out.raw(new Uint8Array(length).fill(byte)))
 }
 
-test('other writes do not change a lent array until it is returned', () => {
+test('encodedJson does not reuse a borrowed buffer until it is freed', () => {
   const first = filled(1)
   const others = Array.from({ length: 20 }, (_, i) => filled(10 + i))
   jsonBytes((out) => void out.raw(new Uint8Array(LONG).fill(2)))
@@ -18,7 +18,7 @@ test('other writes do not change a lent array until it is returned', () => {
   for (const { free } of [first, ...others]) free?.()
 })
 
-test('a returned array is reused; a result with memory of its own is not', () => {
+test('encodedJson reuses a freed buffer, but never that of a detached result', () => {
   const first = filled(1)
   first.free?.()
   const second = filled(2)
@@ -30,13 +30,13 @@ test('a returned array is reused; a result with memory of its own is not', () =>
   third.free?.()
 })
 
-test('returning an array twice is a bug', () => {
+test('freeing an encodedJson result twice throws', () => {
   const { free } = filled(1)
   free?.()
   assert.throws(() => free?.(), /once/)
 })
 
-test('a result that is short, or much shorter than its array, is a copy', () => {
+test('encodedJson copies a result that is short or much smaller than its buffer', () => {
   assert.equal(filled(1, 1_000).free, undefined)
   const large = filled(1, 300_000)
   large.free?.()
@@ -45,7 +45,7 @@ test('a result that is short, or much shorter than its array, is a copy', () => 
   assert.equal(filled(3, 300_000).bytes.buffer, large.bytes.buffer)
 })
 
-test('a writer that throws does not lose its array', () => {
+test('encodedJson returns its buffer to the pool if the writer throws', () => {
   const first = filled(1)
   first.free?.()
   assert.throws(() => encodedJson(() => assert.fail('thrown')), /thrown/)

@@ -11,7 +11,7 @@ const FIRST_BYTES = 4_096
 /** Arrays up to this size are reused, because allocating a large array costs more than filling it. */
 const SPARE_BYTES_MAX = 1024 * 1024
 const SPARES_MAX = 8
-/** Shorter results are copied instead of lent. */
+/** Shorter results are copied, rather than borrowing a pooled buffer. */
 const LENT_BYTES_MIN = 16 * 1024
 /** Up to this length, a loop is faster than `set`. */
 const LOOPED_BYTES_MAX = 32
@@ -50,7 +50,7 @@ export function literal(text: string): Literal {
   for (let from = 0; from < length; from += 8) {
     for (let i = 0; i < 8; i++) {
       const code = from + i < length ? text.charCodeAt(from + i) : 0
-      assert(code < DELETE, 'a literal is printable ASCII')
+      assert(code < DELETE, 'JSON literal must be printable ASCII')
       literalWord.setUint8(i, code)
     }
     words.push(literalWord.getFloat64(0, true))
@@ -74,7 +74,7 @@ const spares: JsonBytes[] = []
 /** The length of the last returned result. A new array starts with this size. */
 let usualBytes = FIRST_BYTES
 
-/** Returns a copy of the bytes that `write` writes. */
+/** Runs `write` on a pooled buffer and returns a copy of its output. */
 export function jsonBytes(write: (out: JsonBytes) => void): Uint8Array {
   const out = spares.pop() ?? new JsonBytes(usualBytes) // a nested call gets another array
   try {
@@ -85,20 +85,26 @@ export function jsonBytes(write: (out: JsonBytes) => void): Uint8Array {
   }
 }
 
-/** Returns the written bytes in an array of their own, which is not copied and may be handed to another thread. */
+/**
+ * Runs `write` on a new buffer and returns its output without copying. The buffer can be transferred to
+ * another thread.
+ */
 export function ownJsonBytes(write: (out: JsonBytes) => void): Uint8Array {
   const out = new JsonBytes()
   write(out)
   return out.view()
 }
 
-/** Encodes a result. A long result is lent instead of copied: the caller returns its array with `free`. */
+/**
+ * Runs `write` on a pooled buffer and wraps its output as a method result. A long result borrows the buffer,
+ * which the caller returns with `free`.
+ */
 export function encodedJson(write: (out: JsonBytes) => void): EncodedResult {
   const out = spares.pop() ?? new JsonBytes(usualBytes)
   let isLent = false
   try {
     write(out)
-    // A short result is copied. Otherwise a slow client could block a large array with a short answer.
+    // Copy a short result. Otherwise a slow reader could pin a large buffer with a short response.
     isLent = out.length >= Math.max(LENT_BYTES_MIN, out.room / 2)
     return isLent ? lent(out) : new EncodedResult(out.copy())
   } finally {
@@ -109,8 +115,8 @@ export function encodedJson(write: (out: JsonBytes) => void): EncodedResult {
 function lent(out: JsonBytes): EncodedResult {
   let isBack = false
   return new EncodedResult(out.view(), () => {
-    // Two answers in one array would show one user the data of another.
-    assert(!isBack, 'a lent array is returned once')
+    // Two responses in one buffer would leak one user's data to another.
+    assert(!isBack, 'pooled buffer must be freed only once')
     isBack = true
     out.erase()
     putBack(out)
@@ -124,6 +130,7 @@ function putBack(out: JsonBytes): void {
   if (spares.length < SPARES_MAX) spares.push(out)
 }
 
+/** Writes JSON text into a growable byte buffer. Methods chain and do not validate the JSON. */
 export class JsonBytes {
   #bytes: Uint8Array
   #view: DataView
@@ -235,22 +242,22 @@ export class JsonBytes {
     }
   }
 
-  /** A copy of the written bytes. */
+  /** Returns a copy of the written bytes. */
   copy(): Uint8Array {
     return this.#bytes.slice(0, this.#length)
   }
 
-  /** The written bytes without a copy, valid until the next write. */
+  /** Returns the written bytes without copying. The view is valid until the next write. */
   view(): Uint8Array {
     return this.#bytes.subarray(0, this.#length)
   }
 
-  /** Overwrites what was written: a reader that comes too late sees nothing of it. */
+  /** Zeroes the written bytes, so that a use after free cannot expose them. */
   erase(): void {
     this.#bytes.fill(0, 0, this.#length)
   }
 
-  /** Forgets what was written. */
+  /** Discards the written bytes and keeps the buffer. */
   restart(): void {
     this.#length = 0
   }
@@ -269,7 +276,7 @@ export class JsonBytes {
   }
 
   #widen(kept: number): void {
-    // Without some room after one long value, the short members behind it would double the array.
+    // Add headroom after a long value, or the short members that follow it would double the array.
     const wider = new Uint8Array(Math.max(this.#length + FIRST_BYTES, 2 * this.#bytes.length))
     wider.set(this.#bytes.subarray(0, kept))
     release(this.#bytes)
@@ -278,7 +285,7 @@ export class JsonBytes {
   }
 }
 
-/** The literal `,"name":` for each name. */
+/** Precomputes the literal `,"name":` for each member name. */
 export function memberNames<const N extends string>(...names: readonly N[]): Readonly<Record<N, Literal>> {
   return Object.fromEntries(names.map((name) => [name, literal(`,"${name}":`)])) as Record<N, Literal>
 }

@@ -1,6 +1,6 @@
-/** The result of a `newHeads` notification. */
+/** Encodes the result of a `newHeads` notification. */
 
-/** In geth's order: that of the header's RLP. */
+/** Header fields in geth's order, which is that of the header's RLP. */
 const FIELDS = [
   'parentHash', 'sha3Uncles', 'miner', 'stateRoot', 'transactionsRoot', 'receiptsRoot', 'logsBloom', 'difficulty', 'number', 'gasLimit',
   'gasUsed', 'timestamp', 'extraData', 'mixHash', 'nonce', 'baseFeePerGas', 'withdrawalsRoot', 'blobGasUsed', 'excessBlobGas',
@@ -8,8 +8,10 @@ const FIELDS = [
 ] // biome-ignore format: one table
 
 /**
- * Unlike a block, it has every field that geth knows: those of later forks are null.
- * @param header result of eth_getHeaderByHash
+ * Formats a header for `newHeads`. Unlike a block, the result has every header field that geth defines, with
+ * null for those of later forks.
+ *
+ * @param header the result of `eth_getHeaderByHash`
  */
 export function newHeadJson(header: Readonly<Record<string, unknown>>): string {
   return JSON.stringify(Object.fromEntries(FIELDS.map((name) => [name, header[name] ?? null])))

@@ -1,6 +1,6 @@
 /**
- * Encodes receipts and logs directly as JSON bytes. The slow twins, receiptJson and logJson in encode.ts,
- * have the same fields in the same order.
+ * Fast path that encodes receipts and logs directly as JSON bytes. It must produce the same fields in the
+ * same order as the reference encoders, `receiptJson` and `logJson` in encode.ts.
  */
 import { BLOOM_BYTES, logsBloom, rememberingHash } from '#chain/transaction/bloom.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -47,11 +47,12 @@ export interface ReceiptPlace extends LogPlace {
   readonly receipt: Literal
   readonly baseFee: bigint
   readonly header: Header
-  /** The fields that the chain's rule set adds, by the bytes of a transaction. */
+  /** Returns the fields that the chain's rule set adds to the receipt of a raw transaction. */
   readonly fieldsOf: ((raw: Uint8Array) => RpcFields | undefined) | undefined
   readonly bloom: (logs: readonly Log[]) => Uint8Array
 }
 
+/** Precomputes the JSON fragments that all logs of a block share. */
 export function logPlace({
   hash,
   number,
@@ -64,6 +65,7 @@ export function logPlace({
   }
 }
 
+/** Precomputes the JSON fragments and values that all receipts of a block share. */
 export function receiptPlace(header: Header, fieldsOf?: ReceiptPlace['fieldsOf']): ReceiptPlace {
   const hash = rememberingHash()
   return {
@@ -97,18 +99,18 @@ export function writeLog(out: JsonBytes, place: LogPlace, { address, topics, dat
   writeLogEnd(out, place, at)
 }
 
-/** A log inside the bytes of a row, with the positions of its parts. */
+/** A log inside a stored row, with the byte offsets of its fields. */
 export interface RawLog {
   readonly bytes: Uint8Array
   readonly addressAt: number
-  /** Start of the topics, of 32 bytes each. */
+  /** Offset of the topics, which are 32 bytes each. */
   readonly topicsAt: number
   readonly topicCount: number
   readonly dataAt: number
   readonly dataTo: number
 }
 
-/** Writes a log directly from the bytes of its row. */
+/** Writes a log as JSON directly from the bytes of its stored row. */
 export function writeRawLog(out: JsonBytes, place: LogPlace, log: RawLog, at: LogAt): void {
   const { bytes, addressAt, dataAt } = log
   out
@@ -142,6 +144,9 @@ export type ReceiptSource = Omit<ReceiptParts, 'header' | 'transaction'> & {
   readonly hash: Uint8Array
 }
 
+/**
+ * Writes a receipt and its logs as JSON. Receipts of system transactions go through the reference encoder.
+ */
 export function writeReceipt(out: JsonBytes, place: ReceiptPlace, source: ReceiptSource): void {
   const { raw, hash, sender, index, receipt, blobGasPrice } = source
   if (systemTypeOf(receipt.type)) {

@@ -8,7 +8,7 @@ function revertData(text: Uint8Array): Uint8Array {
   return concatBytes(fromHex('0x08c379a0'), bigintTo(32n, 32), bigintTo(BigInt(text.length), 32), text)
 }
 
-test('a reason that is no UTF-8 is read as geth reads it', () => {
+test('a revert reason with invalid UTF-8 is decoded as in geth', () => {
   assert.equal(revertReason(revertData(fromHex('0x61e282'))), 'a\ufffd\ufffd')
   assert.equal(revertReason(revertData(fromHex('0x61e282ac'))), 'a€')
 })

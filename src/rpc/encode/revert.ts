@@ -1,4 +1,6 @@
-/** The reason inside revert data (Solidity's Error(string) and Panic(uint256)), with geth's texts. */
+/**
+ * Decodes the reason in revert data (Solidity's `Error(string)` and `Panic(uint256)`), with geth's messages.
+ */
 import { bigintFrom, toHex } from '#lib/bytes.ts'
 import { goText } from '#lib/go-text.ts'
 
@@ -18,13 +20,19 @@ const PANICS: Record<string, string> = {
   '81': 'uninitialized function',
 }
 
-/** geth's message for a call that reverted with this output. */
+/**
+ * Returns geth's error message for a call that reverted with `output`: `execution reverted`, followed by the
+ * reason if there is one.
+ */
 export function revertMessage(output: Uint8Array): string {
   const reason = revertReason(output)
   return reason === undefined ? 'execution reverted' : `execution reverted: ${reason}`
 }
 
-/** Undefined where the data contains no readable reason. */
+/**
+ * Decodes the reason in revert data. Returns undefined unless the data is a well-formed `Error(string)` or
+ * `Panic(uint256)`.
+ */
 export function revertReason(output: Uint8Array): string | undefined {
   const selector = toHex(output.subarray(0, 4))
   const body = output.subarray(4)

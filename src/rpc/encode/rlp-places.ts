@@ -1,13 +1,16 @@
 /**
- * Finds the positions of the fields in an RLP list without decoding them. Only for bytes that are known to be
- * canonical, such as stored blocks: they were strictly decoded before (chain/codec/rlp.ts).
+ * Zero-copy RLP scanner: finds the offsets of the fields in a list without decoding them. It does not
+ * validate, so use it only on bytes that were strictly decoded before (chain/codec/rlp.ts), such as stored
+ * blocks.
  */
 import { assert } from '#lib/assert.ts'
 
 /** A blob transaction's list is the longest: 14 fields. */
 const FIELDS_MAX = 14
 
-/** The start and end of each field's payload in one RLP list. The next scan reuses the arrays. */
+/**
+ * Records the start and end offset of each field's payload in one RLP list. The next scan overwrites them.
+ */
 export class RlpPlaces {
   readonly from = new Uint32Array(FIELDS_MAX)
   readonly to = new Uint32Array(FIELDS_MAX)
@@ -23,7 +26,7 @@ export class RlpPlaces {
     const end = this.#end
     let next = this.#start
     for (let i = 0; next < end; i++) {
-      assert(i < FIELDS_MAX, 'no list of a transaction has more than 14 fields')
+      assert(i < FIELDS_MAX, 'transaction RLP list has more than 14 fields')
       next = this.#header(next)
       this.from[i] = this.#start
       this.to[i] = this.#end

@@ -1,4 +1,4 @@
-/** Blocks of eth_simulateV1 as JSON values, in the format of geth 1.17. */
+/** Encodes the blocks that `eth_simulateV1` returns, in the format of geth 1.17. */
 import type { Block } from '#chain/block/frame.ts'
 import { blockSize } from '#chain/block/block-rlp.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
@@ -18,7 +18,7 @@ export interface SimulatedCallParts {
 }
 
 export interface IndexedLog extends Log {
-  /** In the block. */
+  /** Index of the log in its block. */
   readonly index: number
 }
 
@@ -28,6 +28,7 @@ export interface SimulatedBlockParts {
   readonly calls: readonly SimulatedCallParts[]
 }
 
+/** Encodes a simulated block: the usual block object, plus the result of each call in `calls`. */
 export function simulatedBlockJson(
   { block, calls }: SimulatedBlockParts,
   transactions: 'full' | 'hashes',

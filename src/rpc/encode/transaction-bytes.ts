@@ -1,7 +1,7 @@
 /**
- * Encodes transactions as JSON bytes directly from their canonical bytes, without intermediate objects or
- * strings. The slow twin, transactionJson in encode.ts, has the same fields in the same order; tests compare
- * them.
+ * Fast path that encodes transactions as JSON bytes directly from their canonical encoding, without
+ * intermediate objects or strings. Tests check that it produces the same fields in the same order as the
+ * reference encoder, `transactionJson` in encode.ts.
  */
 import type { Header } from '#chain/header/header.ts'
 import { assert } from '#lib/assert.ts'
@@ -18,10 +18,11 @@ export interface TransactionPlace {
   readonly start: Literal
   readonly baseFee: bigint
   readonly header: Header
-  /** Reads a receipt. Only system transactions need theirs. */
+  /** Reads the extra fields of a receipt. Only system transactions need them. */
   readonly extraOf: ((index: number) => Receipt['extra']) | undefined
 }
 
+/** Precomputes the JSON fragment and values that all transactions of a block share. */
 export function transactionPlace(header: Header, extraOf?: TransactionPlace['extraOf']): TransactionPlace {
   const [number, time] = [header.number, header.timestamp].map((n) => `"0x${n.toString(16)}"`)
   return {
@@ -102,7 +103,7 @@ export interface StoredTransaction {
 
 const fields = new RlpPlaces()
 
-/** Writes the same JSON as transactionJson of encode.ts. */
+/** Writes a stored transaction as JSON, with the same output as `transactionJson` in encode.ts. */
 export function writeTransaction(
   out: JsonBytes,
   place: TransactionPlace,
@@ -142,7 +143,7 @@ export function writeTransaction(
   out.put(JSON_TEXT.close)
 }
 
-/** A block has few of them, so the slow twin writes them. */
+/** Uses the reference encoder, because a block has few system transactions. */
 function writeSystemTransaction(
   out: JsonBytes,
   { header, extraOf }: TransactionPlace,
@@ -158,7 +159,7 @@ function scanTransaction(raw: Uint8Array, at = 0): { type: number; layout: Layou
   const type = first >= 0xc0 ? 0 : first
   fields.scan(raw, type === 0 ? at : at + 1)
   const layout = LAYOUTS[type]
-  assert(layout !== undefined, 'a stored transaction has a known type')
+  assert(layout !== undefined, 'stored transaction has an unknown type')
   return { type, layout }
 }
 
@@ -203,13 +204,13 @@ function writeRecipient(out: JsonBytes, raw: Uint8Array, { to }: Layout): void {
   else out.hex(raw, from, end)
 }
 
-/** What the sender paid per gas. */
+/** Writes the effective gas price. */
 function writePrice(out: JsonBytes, raw: Uint8Array, layout: Layout, baseFee: bigint): void {
   if (layout.tip === undefined) writeField(out, raw, layout.fee)
   else out.integer(priceIn(raw, layout, baseFee))
 }
 
-/** The price per gas: a number if all inputs are small, else a bigint. */
+/** Returns the effective gas price: a number if all inputs are small, otherwise a bigint. */
 function priceIn(raw: Uint8Array, { fee, tip }: Layout, baseFee: bigint): number | bigint {
   const paid = tip === undefined ? 0 : smallInteger(raw, tip)
   const most = smallInteger(raw, fee)
@@ -224,7 +225,10 @@ function priceIn(raw: Uint8Array, { fee, tip }: Layout, baseFee: bigint): number
 const SMALL_BYTES = 6
 const SMALL_END = 2n ** 48n
 
-/** A field of up to six bytes as a number; undefined where it is longer. Real prices are this small. */
+/**
+ * Reads a field of up to six bytes as a number, which covers real prices. Returns undefined for a longer
+ * field.
+ */
 function smallInteger(raw: Uint8Array, field: number): number | undefined {
   const [from, to] = [fields.from[field] as number, fields.to[field] as number]
   if (to - from > SMALL_BYTES) return undefined
@@ -306,8 +310,8 @@ export function writePriceOf(out: JsonBytes, raw: Uint8Array, baseFee: bigint): 
 }
 
 /**
- * The tip per gas, above the base fee, of the transaction at `at`. A number if all inputs are small, else a
- * bigint.
+ * Returns the effective tip, in wei per gas above the base fee, of the transaction at offset `at`. The result
+ * is a number if all inputs are small, otherwise a bigint. It is 0 for a system transaction.
  */
 export function tipOf(bytes: Uint8Array, at: number, baseFee: bigint): number | bigint {
   if (systemTypeOf(bytes[at] as number)) return 0
@@ -315,7 +319,7 @@ export function tipOf(bytes: Uint8Array, at: number, baseFee: bigint): number | 
   return typeof price === 'number' ? price - Number(baseFee) : price - baseFee
 }
 
-/** Undefined unless this is a blob transaction. */
+/** Returns the number of blobs, or undefined unless this is a blob transaction. */
 export function blobCount(raw: Uint8Array): number | undefined {
   const { blobs } = scanTransaction(raw).layout
   if (blobs === undefined) return undefined

@@ -5,7 +5,7 @@ import { Room } from '#lib/fairness/room.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { textsOf } from './answer-texts.ts'
 
-/** Collects an answer of 60 pieces of 10 bytes. */
+/** Buffers a response of 60 pieces of 10 bytes. */
 async function outcomeOf(room: Room, signal = new AbortController().signal): Promise<string> {
   let left = 60
   let isCancelled = false
@@ -23,18 +23,18 @@ async function outcomeOf(room: Room, signal = new AbortController().signal): Pro
   return isCancelled ? `error ${JSON.parse(String(text[0])).error.code}` : `${sizeOf(text)} bytes`
 }
 
-test('long answers share their memory: some of a crowd are refused, and the room is free afterwards', async () => {
+test('textsOf rejects some concurrent long responses over the shared quota, and then releases it', async () => {
   const room = new Room(1_000)
   const crowd = await Promise.all([1, 2, 3].map(() => outcomeOf(room)))
   assert.deepEqual(crowd.sort(), ['600 bytes', 'error -32005', 'error -32005'])
   assert.equal(await outcomeOf(room), '600 bytes')
 })
 
-test('an answer is not collected for a connection that is lost', async () => {
+test('textsOf stops buffering a response once the connection is lost', async () => {
   assert.equal(await outcomeOf(new Room(1_000), AbortSignal.abort()), 'error -32005')
 })
 
-test('a filter does not move on when errors take the place of its batch', async () => {
+test('textsOf omits `sent` when errors replace a batch, so a filter does not advance', async () => {
   const broken = { next: () => Promise.reject(new Error('lost')), cancel() {} }
   const collector = { signal: new AbortController().signal, client: 'a' as never, room: new Room(1) }
   const { sent } = await textsOf({ jsons: ['[]', broken], sent: assert.fail }, [], collector)

@@ -1,4 +1,7 @@
-/** The response objects to the calls of one message. */
+/**
+ * Builds the JSON-RPC response objects for the calls of one WebSocket message, buffering streamed responses
+ * within a shared memory quota.
+ */
 import type { Burst } from '#chain/block/head-context.ts'
 import { joinParts, type Parts, utf8 } from '#lib/bytes.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
@@ -10,10 +13,10 @@ import { subscriptionLimits } from './limits.ts'
 
 const ANSWER_BYTES_MAX = subscriptionLimits.webSocketResponseBytesMax.value
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
-const CROWDED: RpcError = { code: CODE.limit, message: 'too many long answers at once, try again' }
-const BROKEN: RpcError = { code: CODE.limit, message: 'the answer broke off, try again' }
+const CROWDED: RpcError = { code: CODE.limit, message: 'too many large responses in flight, try again' }
+const BROKEN: RpcError = { code: CODE.limit, message: 'response was interrupted, try again' }
 
-/** Response objects in the order of the calls, without notifications; or the error of every call. */
+/** Response objects in call order, without notifications, or one error that applies to every call. */
 export type SocketAnswer =
   | {
       readonly jsons: readonly ResponseText[]
@@ -23,20 +26,26 @@ export type SocketAnswer =
     }
   | { readonly error: RpcError }
 
-/** Answers a body as over HTTP. */
+/** Handles a JSON-RPC body in the same way as over HTTP. */
 export type AnswerBody = (
   body: Uint8Array,
   asker: { readonly signal: AbortSignal; readonly client?: ClientKey; readonly burst?: Burst },
 ) => Promise<SocketAnswer> | SocketAnswer
 
-/** The reader of an answer, and the memory budget that all WebSockets share for collecting long answers. */
+/**
+ * The caller that a response is buffered for, and the memory quota that all WebSockets share for long
+ * responses.
+ */
 export interface Collector {
   readonly signal: AbortSignal
   readonly client: ClientKey
   readonly room: Room
 }
 
-/** Each text is whole, and its bytes do not change. `sent` is the answer's, unless errors have taken its place. */
+/**
+ * Buffers each response object into bytes that stay valid. If that fails, every call gets an error instead,
+ * and `sent` is omitted.
+ */
 export async function textsOf(
   answer: SocketAnswer,
   calls: readonly Call[],
@@ -57,7 +66,11 @@ export async function textsOf(
   }
 }
 
-/** @throws RpcFailure, and what the stream throws */
+/**
+ * Reads a stream into one buffer, within the size limit and the shared quota.
+ *
+ * @throws RpcFailure, and whatever the stream throws
+ */
 async function collect(stream: ByteStream, { signal, client, room }: Collector): Promise<Parts> {
   const pieces: Uint8Array[] = []
   let bytes = 0
@@ -79,26 +92,37 @@ async function collect(stream: ByteStream, { signal, client, room }: Collector):
   }
 }
 
-/** For a message that is not let in. An invalid item keeps its own error. */
+/**
+ * Formats `error` as the response to each call of a message that was not admitted. An invalid item keeps its
+ * own error.
+ */
 export function refusalTexts(items: readonly BodyItem[], error: RpcError): Parts[] {
   return items.flatMap((item) => (item.kind === 'refused' ? [[item.json]] : errorTexts([item.call], error)))
 }
 
-/** The same error for each call that gets a response. */
+/** Formats the same error for each call that is not a notification. */
 function errorTexts(calls: readonly Call[], error: RpcError): Parts[] {
   return calls.filter(({ notification }) => !notification).map(({ idText }) => [errorText(idText, error)])
 }
 
+/** Returns the valid calls among the items of a body. */
 export function callsIn(items: readonly BodyItem[]): Call[] {
   return items.filter((item) => item.kind === 'call').map(({ call }) => call)
 }
 
+/**
+ * Rebuilds a request body from the original text of `calls`. Unless `batch` is set, only the first call is
+ * used.
+ */
 export function bodyOf(calls: readonly Call[], batch: boolean): Uint8Array {
   const texts = calls.map(({ requestText }) => requestText)
   return utf8(batch ? `[${texts.join(',')}]` : (texts[0] as string))
 }
 
-/** A message with these response objects; empty where there are none. */
+/**
+ * Joins response objects into one WebSocket message, as an array if `batch` is set. The result is empty if
+ * there are none.
+ */
 export function asMessage(texts: readonly Parts[], batch: boolean): Parts {
   if (!batch || texts.length === 0) return texts.flat()
   return [...texts.flatMap((text, i) => [i === 0 ? '[' : ',', ...text]), ']']

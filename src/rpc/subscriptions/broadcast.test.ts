@@ -24,7 +24,7 @@ function rig() {
 }
 const idsOf = (owner: string, count: number) => Array.from({ length: count }, (_, i) => `${owner}${i}`)
 
-test('thousands of consumers get each event in order, a few in each turn', async () => {
+test('Broadcast delivers each event in order to thousands of consumers, a few per turn', async () => {
   const { clock, told, order, broadcast } = rig()
   for (const event of ['a', 'b', 'c']) broadcast(idsOf('x', 2_000), utf8(event), 0)
   assert.equal(order.length, 100)
@@ -35,7 +35,7 @@ test('thousands of consumers get each event in order, a few in each turn', async
   assert.equal(told.get('x0'), 'abcd')
 })
 
-test('a connection with thousands of subscriptions does not delay the others', async () => {
+test('Broadcast does not let an owner with thousands of subscriptions delay the others', async () => {
   const { clock, told, order, broadcast } = rig()
   for (const event of ['a', 'b', 'c']) broadcast([...idsOf('x', 4_000), 'y'], utf8(event), 0)
   await clock.advance(1)
@@ -43,7 +43,7 @@ test('a connection with thousands of subscriptions does not delay the others', a
   assert.ok(order.lastIndexOf('y') < 400, `after ${order.lastIndexOf('y')} others`)
 })
 
-test('an owner gets its waiting events together, so that they leave in one write', async () => {
+test("Broadcast delivers an owner's queued events together, so that they need one write", async () => {
   const { clock, order, broadcast } = rig()
   broadcast(idsOf('w', 100), utf8('fills the first turn'), 0)
   for (const event of ['a', 'b']) broadcast(['x', 'y'], utf8(event), 0)
@@ -51,7 +51,7 @@ test('an owner gets its waiting events together, so that they leave in one write
   assert.deepEqual(order.slice(100), ['x', 'x', 'y', 'y'])
 })
 
-test('an owner for whom too many events wait is given up, and nobody else', async () => {
+test('Broadcast drops only the owner whose queue overflows', async () => {
   const { clock, told, order, gone, broadcast } = rig()
   const events = Math.ceil(subscriptionLimits.queuedNotificationsMax.value / 4_000) + 2
   for (let i = 0; i < events; i++) broadcast([...idsOf('x', 4_000), 'y'], utf8('.'), 0)
@@ -61,18 +61,18 @@ test('an owner for whom too many events wait is given up, and nobody else', asyn
   assert.ok(order.length < subscriptionLimits.queuedNotificationsMax.value / 10, 'the rest is dropped')
 })
 
-test('if too many events wait for all owners together, those with the most are given up', async () => {
+test('Broadcast drops the owners with the longest queues when the total limit is reached', async () => {
   const { clock, told, gone, broadcast } = rig()
   const owners = Array.from({ length: 40 }, (_, i) => String.fromCharCode(0x100 + i))
   const ids = [...owners.flatMap((owner) => idsOf(owner, 1_000)), 'y']
   const events = Math.ceil((1.2 * ALL_WAITING_MAX) / ids.length)
   for (let i = 0; i < events; i++) broadcast(ids, utf8('.'), 0)
   await clock.advance(1)
-  assert.ok(gone.size > 0 && gone.size < 10, `${gone.size} are given up`)
+  assert.ok(gone.size > 0 && gone.size < 10, `${gone.size} owners were dropped`)
   assert.equal(told.get('y')?.length, events)
 })
 
-test('thousands of owners that each want a whole block of logs all get it', async () => {
+test('Broadcast delivers a whole block of logs to each of thousands of owners', async () => {
   const { clock, told, gone, broadcast } = rig()
   const ids = Array.from({ length: 5_000 }, (_, i) => String.fromCharCode(0x100 + i))
   const events = Math.ceil((1.1 * ALL_WAITING_MAX) / ids.length)
@@ -82,7 +82,7 @@ test('thousands of owners that each want a whole block of logs all get it', asyn
   assert.deepEqual(new Set(told.values()), new Set(['.'.repeat(events)]))
 })
 
-test('a consumer that causes another event while it is told makes no owner lose its place', async () => {
+test('Broadcast skips no owner when a consumer publishes during delivery', async () => {
   const clock = createVirtualClock()
   const told = new Set<number>()
   const owners = Array.from({ length: 1_000 }, () => ({}))

@@ -1,42 +1,49 @@
 /**
- * Gives events to their consumers, a limited number in one turn. A write to a socket takes about 10 µs, so one event
- * for thousands of subscribers would otherwise delay every request.
+ * Fans events out to their consumers, a limited number per event loop turn. A socket write takes about 10 µs,
+ * so one event for thousands of subscribers would otherwise delay every request.
  *
- * The consumers of one owner, such as a connection, get their events in order. Owners take turns, so one with
- * thousands of subscriptions does not delay the others.
+ * Each owner, such as a connection, has a queue from which its consumers receive events in order. Queues are
+ * served round-robin, so an owner with thousands of subscriptions does not delay the others.
  */
 import type { Clock } from '#io/clock.ts'
 import { subscriptionLimits } from './limits.ts'
 
 const PER_TURN_MAX = 1_000
-/** Turns begin short and double: the logs of a block come just after its header, and should leave in the same writes. */
+/**
+ * The budget per turn starts small and doubles, because a block's logs follow just after its header and
+ * should share its writes.
+ */
 const FIRST_TURN_MAX = 100
 /** Limit of notifications added to their owners' queues in one turn. */
 const SORTED_PER_TURN_MAX = 20_000
-/**
- * Notifications that one owner gets before the next owner is served. A connection sends them in one write.
- */
+/** Notifications delivered to one owner before the next is served. A connection sends them in one write. */
 const SHARE_MAX = 25
 const WAITING_MAX = subscriptionLimits.queuedNotificationsMax.value
 /** Events waiting for fan-out; above it the WebSockets with the longest queues are closed. */
 const DEFERRED_EVENTS_MAX = 8_192
-/** While all lines together are full, such a line is to blame. Ten thousand clients may each want 1,000 logs. */
+/**
+ * When the total limit is reached, a queue longer than this is dropped. Ten thousand callers may each
+ * legitimately await 1,000 logs.
+ */
 const LONG_LINE = 2_048
 /** Notifications queued for all WebSockets. Above it, events wait before they are fanned out. */
 export const ALL_WAITING_MAX = 2 ** 21
 
 export interface Broadcast<Id, At> {
-  /** The consumers of an owner keep its line. A lookup for each notification would miss the processor's cache. */
+  /**
+   * Returns an owner's queue. Its consumers should retain it, because a lookup per notification would miss
+   * the CPU cache.
+   */
   readonly lineOf: (owner: object) => Line<Id, At>
   readonly tell: (ids: readonly Id[], result: Uint8Array, at: At) => void
 }
 
 export interface BroadcastEvents<Id, At> {
-  /** Undefined for a consumer that is closed. */
+  /** Returns the queue of a consumer, or undefined if the consumer is closed. */
   readonly lineOf: (id: Id) => Line<Id, At> | undefined
-  /** Called at once for the first consumers, and in later turns for the others. */
+  /** Delivers one event: synchronously for the first consumers, and in later turns for the rest. */
   readonly tell: (id: Id, result: Uint8Array, at: At) => void
-  /** Too many events wait for the owner of this consumer. They are dropped. */
+  /** Called when the queue of this consumer's owner has overflowed and its events were dropped. */
   readonly behind: (id: Id) => void
 }
 
@@ -53,7 +60,7 @@ export interface Line<Id, At> {
   first: Notification<Id, At> | undefined
   last: Notification<Id, At> | undefined
   length: number
-  /** The line waits for its share. It may have been emptied meanwhile. */
+  /** Whether the queue is in the round-robin list. It may have been emptied since it was added. */
   isDue: boolean
 }
 
@@ -63,16 +70,23 @@ interface Notification<Id, At> {
   next: Notification<Id, At> | undefined
 }
 
+/**
+ * Creates a broadcast that delivers published events through `deliver`, fairly among owners and within a
+ * budget per turn.
+ */
 export function createBroadcast<Id, At>(
   clock: Clock,
   { lineOf, tell, behind }: BroadcastEvents<Id, At>,
 ): Broadcast<Id, At> {
-  /** Events whose consumers are not in the lines yet. */
+  /** Events that are not yet in the queues of all their consumers. */
   const fresh: Waiting<Id, At>[] = []
   const lines = new WeakMap<object, Line<Id, At>>()
-  /** The one that waits longest for its share is first. */
+  /** Round-robin list of queues. The one that has waited longest is first. */
   const due: Line<Id, At>[] = []
-  /** Lines of `due` that the running `send` has served. A consumer may cause another `send` while it is told. */
+  /**
+   * Number of queues in `due` that the running `send` has served. A consumer may re-enter `send` during
+   * delivery.
+   */
   let served = 0
   let perTurn = FIRST_TURN_MAX
   let room = perTurn
@@ -92,7 +106,9 @@ export function createBroadcast<Id, At>(
     allWaiting++
     if (++line.length > WAITING_MAX) giveUp(line)
   }
-  /** Once in a turn, because it looks at all lines. */
+  /**
+   * Drops the longest queue if the total limit is reached. Runs once per turn, because it scans all queues.
+   */
   const makeRoom = (): void => {
     if (allWaiting < ALL_WAITING_MAX - PER_TURN_MAX) return
     const longest = due.reduce((a, b) => (b.length > a.length ? b : a))
@@ -103,7 +119,7 @@ export function createBroadcast<Id, At>(
     allWaiting -= line.length
     line.first = line.last = undefined
     line.length = 0
-    // Its last consumers may be closed, while others still wait.
+    // Find a consumer that is still open: some may be closed while others are waiting.
     for (let one = first; one !== undefined; one = one.next)
       if (lineOf(one.id) !== undefined) return behind(one.id)
   }

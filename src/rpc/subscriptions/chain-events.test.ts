@@ -12,7 +12,7 @@ import { createChainEvents } from './chain-events.ts'
 import { BLOCK_READ_TIMEOUT_MS } from './limits.ts'
 import { createEventMetrics } from './metrics.ts'
 
-/** The chains of the cluster's heads, by position: numbers, and a letter for another branch. */
+/** Parses a chain from block names: a number, with a letter for a side branch. */
 const chainOf = (text: string): BlockRef[] =>
   text.split(' ').map((name) => ({ number: Number.parseInt(name, 10), hash: name as BlockHash }))
 
@@ -26,7 +26,7 @@ function changeOf(from: readonly BlockRef[], to: readonly BlockRef[]): HeadChang
   }
 }
 
-/** @param heads one chain for each feed position, from 1 on */
+/** @param heads one chain for each feed position, starting at 1 */
 function rig(...heads: readonly string[]) {
   const chains = heads.map(chainOf)
   const parents = new Map(
@@ -82,7 +82,7 @@ function rig(...heads: readonly string[]) {
   }
 }
 
-test('heads that were skipped are told if they are on the new branch, in their order', async () => {
+test('ChainEvents delivers skipped heads in order if they are on the new branch', async () => {
   const { learn, serve, open, told, clock, scope } = rig(
     '0 1',
     '0 1 2 3',
@@ -99,7 +99,7 @@ test('heads that were skipped are told if they are on the new branch, in their o
   await scope.close()
 })
 
-test('a block that was told, left and came back below a new head is not told again', async () => {
+test('ChainEvents does not repeat a block that was reorged out and returned below a new head', async () => {
   const { learn, serve, open, told, clock, scope } = rig('0 1', '0 1 2', '0 1 2b', '0 1 2 3', '0 1 2 3 4')
   serve(1)
   open('a')
@@ -112,7 +112,7 @@ test('a block that was told, left and came back below a new head is not told aga
   await scope.close()
 })
 
-test('where moves are missing, headers tell the way, and later openings and heads wait for it', async () => {
+test('ChainEvents reads headers when moves are missing, and defers later subscriptions and heads', async () => {
   const { serve, learn, open, told, clock, asked, scope } = rig('0 1 2 3', '0 1 2b 3b', '0 1 2b 3b 4b')
   serve(1)
   open('a')
@@ -130,7 +130,7 @@ test('where moves are missing, headers tell the way, and later openings and head
   await scope.close()
 })
 
-test('a read is repeated until a member answers; after a limit the consumer is closed', async () => {
+test('ChainEvents retries a read until a member responds, and closes the consumer on timeout', async () => {
   const { serve, learn, open, told, clock, cluster, scope } = rig('0 1', '0 1 2', '0 1 2 3')
   serve(1)
   open('a')
@@ -149,7 +149,7 @@ test('a read is repeated until a member answers; after a limit the consumer is c
   await scope.close()
 })
 
-test('a consumer that closes while it is told of an event does not change the order for others', async () => {
+test('ChainEvents keeps the order for other consumers when one closes during delivery', async () => {
   const { serve, learn, open, close, told, clock, scope } = rig('0 1', '0 1 2', '0 1 2 3', '0 1 2 3 4')
   serve(1)
   open('a', (event) => event === '3' && close('a'))
@@ -169,7 +169,7 @@ test('a consumer that closes while it is told of an event does not change the or
   await scope.close()
 })
 
-test('blocks whose moves no replica remembers are told as heads', async () => {
+test('ChainEvents reports blocks as heads if no replica retains their moves', async () => {
   const { serve, learn, open, told, clock, scope } = rig('0 1', '0 1 2', '0 1 2 3', '0 1 2 3 4 5')
   serve(1)
   open('a')

@@ -1,9 +1,10 @@
 /**
- * Tells consumers the events of the served chain, and drives the machine that makes them from moves of the served
- * head (protocol/subscriptions). Events of a block leave only after its head is served.
+ * Event system for subscriptions and filters: feeds moves of the served head into the state machine
+ * (machine/subscriptions.ts) and delivers its events to consumers. A block's events are sent only after its
+ * head is served.
  *
- * Heads and openings are taken in their order. If the way between two heads is unknown, its headers are read
- * first, and what comes later waits.
+ * Heads and new subscriptions are processed in arrival order. If the path between two heads is unknown, its
+ * headers are read first and later inputs wait.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -36,32 +37,38 @@ export const CURSOR_AGE_BLOCKS_MAX = 64
 
 /** A subscription or a polled filter. */
 export interface Consumer {
-  /** One event in JSON. Its consumers share the bytes. */
+  /** Receives one event as JSON. The bytes are shared among all consumers of the event. */
   readonly tell: (result: Uint8Array, at: Cursor) => void
-  /** An event would be missing: the consumer is closed, and its user must hear of it. */
+  /** Called when the consumer is closed because it would miss an event. Its user must be notified. */
   readonly lost: (why: Loss) => void
-  /** The connection that it shares with others. */
+  /** The connection that the consumer shares with others. */
   readonly owner?: object
   readonly client?: ClientKey
-  /** The consumer also gets `NO_EVENT`, at the start and occasionally, so it always has a recent cursor. */
+  /**
+   * If true, the consumer also receives `NO_EVENT` at the start and periodically, so that it always has a
+   * recent cursor.
+   */
   readonly wantsCursors?: boolean
 }
 
 export interface ChainEvents {
-  /** A replica has told a move of the cluster's head. */
+  /** Records a move of the cluster's head that a replica reported. */
   learn(move: HeadMove): void
   served(head: HeadContext): void
-  /** That of the served head; undefined before the first one. */
+  /** Returns the finalized block of the served head, or undefined before the first head. */
   finalized(): BlockRef | undefined
-  /** The move from one served head to a later one; undefined if it can no longer be reconstructed. */
+  /**
+   * Returns the move from one served head to a later one, or undefined if it can no longer be reconstructed.
+   */
   way(from: ServedPlace, to: ServedPlace): Promise<ServedMove | undefined>
-  /** The consumer gets the events of every head that is served from now on. */
+  /** Registers a consumer for the events of every head that is served from now on. */
   open(id: string, interest: Interest, consumer: Consumer): void
   /**
-   * The consumer first gets the events after a cursor, which may come from another gateway.
-   * @returns `later` if the cursor's head is not served here yet, too many consumers are resuming, or no member
-   * answers. `unknown` if the missed events are too many or no longer available. In both cases the consumer is not
-   * opened.
+   * Registers a consumer and first replays the events after `cursor`, which may come from another gateway.
+   *
+   * @returns `later` if the cursor's head is not served here yet, too many consumers are resuming, or no
+   *   member responds; `unknown` if the missed events are too many or no longer available. In both cases the
+   *   consumer is not registered.
    */
   resume(
     id: string,
@@ -79,7 +86,10 @@ export interface ChainEventsParts {
   readonly metrics: EventMetrics
 }
 
-/** A consumer as the broadcast gets it, so that a notification costs one lookup of its id. */
+/**
+ * A consumer with its queue, as passed to the broadcast, so that a notification costs only one lookup of its
+ * id.
+ */
 interface Entry extends Pick<Consumer, 'tell' | 'lost' | 'wantsCursors'> {
   readonly id: string
   /** Undefined once the consumer is closed. */
@@ -89,9 +99,13 @@ interface Entry extends Pick<Consumer, 'tell' | 'lost' | 'wantsCursors'> {
 type Waiting =
   | ServedPlace
   | (SubscriptionInput & { readonly kind: 'closed' })
-  /** `begun` receives the last head that precedes the consumer's events. */
+  /** `onStart` receives the last head that precedes the consumer's events. */
   | (SubscriptionInput & { readonly kind: 'opened'; begun?(at: ServedPlace | undefined): void })
 
+/**
+ * Creates the event system of a gateway or replica. It reads headers and receipts through `request`, and runs
+ * until `scope` closes.
+ */
 export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts, scope: Scope): ChainEvents {
   const blocks = createBlockReader(ask, clock, scope.signal)
   const missedBlocks = shareReads(blocks, clock)
@@ -104,7 +118,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
   let renewedAtNumber = Number.NEGATIVE_INFINITY
   const resuming = new Room(RESUMING_MAX)
 
-  /** The logs of a block share their lists of consumers. */
+  /** Caches the entries for a list of ids, because the logs of a block share such lists. */
   const entriesOf = new WeakMap<readonly string[], readonly (Entry | undefined)[]>()
   const broadcast = createBroadcast<Entry | undefined, Cursor>(clock, {
     lineOf: (entry) => entry?.line,
@@ -126,7 +140,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
         broadcast.tell(entries, utf8(result), { ...event, logIndex })
       },
       lose({ ids, why }) {
-        log.warn('subscribers are closed, because events would be missing', {
+        log.warn('closing subscriptions that would miss events', {
           subscriptions: ids.length,
           why,
         })
@@ -139,7 +153,10 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
       idle: () => renewCursors(),
     },
   )
-  /** Only while no event waits for its block: a cursor must not overtake an event. */
+  /**
+   * Sends fresh cursors, but only while no event is waiting for its block: a cursor must not overtake an
+   * event.
+   */
   const renewCursors = (): void => {
     if (last === undefined || isFinding || inbox.length > 0) return
     if (last.head.number < renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
@@ -172,7 +189,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
       if (known !== undefined) take({ kind: 'moved', ...known })
       else {
         isFinding = true
-        scope.spawn('find the way between two heads', async () => {
+        scope.spawn('find the path between two heads', async () => {
           const found = await ways.find(from, next)
           take(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
           isFinding = false
@@ -217,7 +234,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
     async resume(id, interest, consumer, cursor) {
       if (!resuming.admits(consumer.client)) return 'later'
       resuming.enter(consumer.client)
-      /** Events that came while the missed ones were read. */
+      /** Live events that arrived during the replay. */
       let held: Parameters<Consumer['tell']>[] | undefined = []
       const tell: Consumer['tell'] = (...event) => {
         if (held === undefined) consumer.tell(...event)
@@ -227,7 +244,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
       const isEarly = now === undefined || now.position < cursor.to.position
       const missed = { interest, cursor, until: now ?? cursor.to }
       const timeouts = blocks.timeouts()
-      // A consumer that is closed meanwhile gives its place back at the next block.
+      // If the consumer is closed during the replay, stop at the next block and release its quota.
       const part: BlockReader['part'] = async (...of) =>
         consumers.has(id) ? missedBlocks.part(...of) : undefined
       const isTold = !isEarly && (await replay(missed, consumer.tell, { blocks: { part }, ways, scope }))

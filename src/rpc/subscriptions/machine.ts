@@ -1,4 +1,7 @@
-/** Steps one machine of subscriptions, and reads the blocks that it asks for. */
+/**
+ * Driver of the subscription state machine (machine/subscriptions.ts): feeds it inputs and performs its
+ * effects, including block reads.
+ */
 import { unreachable } from '#lib/assert.ts'
 import type { Scope } from '#lib/scope.ts'
 import {
@@ -11,9 +14,9 @@ import {
 import type { BlockReader } from './read-block.ts'
 
 export interface MachineEvents {
-  readonly tell: (effect: SubscriptionEffect & { readonly kind: 'tell' }) => void
+  readonly tell: (effect: SubscriptionEffect & { readonly kind: 'notify' }) => void
   readonly lose: (effect: SubscriptionEffect & { readonly kind: 'lose' }) => void
-  /** No event waits for its block. */
+  /** Called after an input if no event is waiting for its block. */
   readonly idle?: () => void
 }
 
@@ -34,15 +37,18 @@ export function createMachine(
           take(json === undefined ? { kind: 'unreadable', ...of } : { kind: 'read', ...of, json })
         })
       }
-      case 'tell':
+      case 'notify':
         return events.tell(effect)
       case 'lose':
         return events.lose(effect)
       default:
-        return unreachable(effect, 'effects of subscriptions')
+        return unreachable(effect, 'subscription effect')
     }
   }
-  /** A consumer may close others while it is told of an event. That waits, so that no event overtakes another. */
+  /**
+   * A consumer may close others during delivery. Such re-entrant inputs are queued, so that no event
+   * overtakes another.
+   */
   const take = (input: SubscriptionInput): void => {
     inputs.push(input)
     if (inputs.length > 1) return

@@ -1,14 +1,19 @@
+/** Interface to the source of pending transactions for subscriptions. */
 import type { Consumer } from './chain-events.ts'
 
-/** Pending transactions for subscriptions. A gateway has them from its masters; a replica hears of none. */
+/** Streams pending transactions. A gateway receives them from its masters, whereas a replica has none. */
 export interface PendingEvents {
   /**
-   * Reports each transaction as JSON until the returned function is called. All readers share the bytes. A
-   * reader that is lost gets no more.
-   * @param form the hash, or the object as in eth_getTransactionByHash
+   * Reports each transaction as JSON until the returned function is called or the reader's `onLost` is. All
+   * readers share the bytes.
+   *
+   * @param form `hash`, or `whole` for the object of `eth_getTransactionByHash`
    */
   open(form: 'hash' | 'whole', reader: PendingReader): () => void
-  /** Resolves once newly sent transactions are reported. Undefined if they already are. */
+  /**
+   * Returns a promise that resolves once newly submitted transactions are being reported, or undefined if
+   * they already are.
+   */
   begun(): Promise<void> | undefined
 }
 

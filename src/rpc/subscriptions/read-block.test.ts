@@ -5,7 +5,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { resultText } from '#rpc/errors.ts'
 import { type AskBody, createBlockReader } from './read-block.ts'
 
-test('a block that is named with a wrong number has no parent', async () => {
+test('BlockReader.parentOf returns undefined if the number does not match the hash', async () => {
   const json = resultText('1', '{"number":"0x9","parentHash":"0x08"}')
   const ask: AskBody = async () => ({ batch: false, items: [{ kind: 'answered', json }] })
   const reader = createBlockReader(ask, createVirtualClock(), new AbortController().signal)

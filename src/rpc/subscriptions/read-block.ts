@@ -1,4 +1,7 @@
-/** Reads headers and receipts for subscribers, from any member that has them. A failed read is repeated within a limit. */
+/**
+ * Reads headers and receipts for subscribers from any member that has them. Failed reads are retried with
+ * backoff, up to a time limit.
+ */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import type { ClientKey } from '#lib/fairness/room.ts'
@@ -12,14 +15,17 @@ import { BLOCK_READ_TIMEOUT_MS } from './limits.ts'
 
 const PAUSE_MS_FIRST = 10
 const PAUSE_MS_MAX = 1_000
-/** A removed block is not on every replica, and each attempt asks another one. */
+/**
+ * Number of `null` results after which a read fails. Not every replica has a removed block, and each attempt
+ * queries another one.
+ */
 const ABSENT_MAX = 12
-/** A result in its response. */
+/** The text before and after the result in a response. */
 const [BEFORE = '', AFTER = ''] = resultText('1', '|').split('|')
 
 /**
- * Answers one body at the served head or later; undefined where no member can be asked now. If the same object is
- * asked again, a member that has not answered it yet comes first.
+ * Executes a JSON-RPC body at the served head or later. Resolves with undefined if no member is available. If
+ * the same `body` object is sent again, members that have not yet served it are preferred.
  */
 export type AskBody = (
   body: Uint8Array,
@@ -28,10 +34,13 @@ export type AskBody = (
 ) => Promise<Answer | undefined>
 
 export interface BlockReader {
-  /** JSON text; undefined where no member had the block in time. */
+  /**
+   * Reads a block's header or receipts as JSON text. Returns undefined if no member provided the block in
+   * time.
+   */
   part(block: BlockHash, part: Part): Promise<string | undefined>
   parentOf(block: BlockRef): Promise<BlockRef | undefined>
-  /** How many reads have run out of time. Their blocks may still be there. */
+  /** Returns the number of reads that have timed out. Their blocks may still exist. */
   timeouts(): number
 }
 
@@ -47,7 +56,7 @@ export function createBlockReader(ask: AskBody, clock: Clock, signal: AbortSigna
       if (result === 'null') absent++
       else if (result !== undefined) return result
       else pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX)
-      await clock.sleep(pauseMs, signal).catch(() => {}) // the loop ends where it was aborted
+      await clock.sleep(pauseMs, signal).catch(() => {}) // on abort, the loop condition ends the read
     }
     if (absent < ABSENT_MAX) timeouts++
     return undefined
@@ -65,7 +74,8 @@ export function createBlockReader(ask: AskBody, clock: Clock, signal: AbortSigna
     },
     async parentOf({ number, hash }) {
       const found = await header(hash)
-      // A user's cursor may name a real hash with another number, and all users share what is learned here.
+      // A caller's cursor may pair a real hash with a wrong number, and the parent found here is shared by
+      // all callers.
       if (found === undefined || Number(found['number']) !== number) return undefined
       return { number: number - 1, hash: found['parentHash'] as BlockHash }
     },
@@ -73,8 +83,10 @@ export function createBlockReader(ask: AskBody, clock: Clock, signal: AbortSigna
 }
 
 /**
- * The result's JSON text; undefined for an error. A `forward` item gives `null`, because the replica does not
- * have the block.
+ * Extracts the JSON text of the result from the response to a single call with id 1, and frees the response.
+ *
+ * @returns undefined for an error, and `null` for a `forward` item, because the replica does not have the
+ *   block
  */
 export async function resultOf(answer: Answer | undefined): Promise<string | undefined> {
   const [item] = answer?.items ?? []
@@ -86,7 +98,7 @@ export async function resultOf(answer: Answer | undefined): Promise<string | und
     if (!text.startsWith(BEFORE)) return undefined
     return text.slice(BEFORE.length, -AFTER.length)
   } catch {
-    return undefined // a stream broke off with its member
+    return undefined // the member failed in the middle of a streamed response
   } finally {
     answer?.free?.()
   }

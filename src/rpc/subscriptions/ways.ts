@@ -1,7 +1,9 @@
 /**
- * Finds the path between two served heads from the moves of the cluster's head. If moves are missing, block
- * headers fill the gap. Replicas keep only the latest moves, so a gateway that is new or was cut off cannot know which
- * older blocks were heads. All of these blocks are listed as heads.
+ * Finds the path between two served heads from the moves of the cluster's head, reading block headers where
+ * moves are missing.
+ *
+ * Replicas retain only the latest moves, so a gateway that is new or was disconnected cannot determine which
+ * older blocks were heads. It lists all of those blocks as heads.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadChange, HeadMove } from '#chain/block/head-move.ts'
@@ -16,9 +18,11 @@ const LINEAGE_BLOCKS_MAX = 8_192
 
 export interface Ways {
   learn(move: HeadMove): void
-  /** Undefined where headers have to be read first. */
+  /** Returns the move if all parents are known, or undefined if headers must be read first. */
   known(from: ServedPlace, to: ServedPlace): ServedMove | undefined
-  /** Undefined where the way cannot be known any more, or is too long. */
+  /**
+   * Returns the move, reading headers as needed, or undefined if the path is too long or no longer available.
+   */
   find(from: ServedPlace, to: ServedPlace): Promise<ServedMove | undefined>
 }
 

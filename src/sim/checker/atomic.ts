@@ -1,6 +1,6 @@
 /**
- * P8, atomic: all parts of one answer are read at the block that the response's headers name. Its safe and
- * finalized blocks are on that block's chain.
+ * Checker for P8 (atomic): every result in a batch response must be read at the block named in the response
+ * headers, and the reported safe and finalized blocks must be on that block's chain.
  */
 import { placed } from '#sim/expected/state-answer.ts'
 import type { Checker, CheckerParts } from './checker.ts'
@@ -11,7 +11,7 @@ export function createAtomicChecker({ world }: CheckerParts): Checker {
       const torn = (what: string): void =>
         world.violate(
           'P8',
-          `${exchange.user} got a batch at block ${block.number} ${block.hash} in which ${what}`,
+          `${exchange.user} received a batch response at block ${block.number} ${block.hash} in which ${what}`,
         )
       for (const [i, question] of exchange.questions.entries()) {
         const item = items[i]

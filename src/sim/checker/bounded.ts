@@ -1,18 +1,20 @@
 /**
- * P7, bounded: a process never has many timers or connections, and the gateway never has more requests under
- * way than its limit. At rest no request is left, and no connection beyond those that the roles need.
+ * Checker for P7 (bounded): limits the timers and connections of each process, and the gateway's in-flight
+ * requests. Once the cluster is idle it also checks for leaks: no request may remain, and no connection
+ * beyond those that each role needs.
  */
 import { IN_FLIGHT_MAX } from '#sim/cluster/gateway.ts'
 import type { Checker, CheckerParts } from './checker.ts'
 
 /**
- * Maximum for one process at any time: far below the size of a leak, and above the need of a burst of users.
+ * Per-process limits at any time: above what a burst of requests needs, but far below what a leak would
+ * reach.
  */
 const TIMERS_MAX = 100
 const CONNECTIONS_MAX = 60
-/** Maximum number of scheduled events in the whole world. */
+/** Maximum number of scheduled events in the whole simulation. */
 const EVENTS_MAX = 4_000
-/** Timers of a process at rest: pauses of loops, deadlines of connections, heartbeats. */
+/** Maximum timers of an idle process: loop delays, connection deadlines and heartbeats. */
 const TIMERS_AT_REST_MAX = 12
 
 export function createBoundedChecker({ world, network, cluster }: CheckerParts): Checker {
@@ -25,9 +27,9 @@ export function createBoundedChecker({ world, network, cluster }: CheckerParts):
         const connections = network.connectionsOf(process.name).length
         if (connections > CONNECTIONS_MAX) wrong(`${process.name} has ${connections} connections`)
       }
-      if (world.scheduler.waiting() > EVENTS_MAX) wrong(`${world.scheduler.waiting()} events wait`)
+      if (world.scheduler.waiting() > EVENTS_MAX) wrong(`${world.scheduler.waiting()} events are scheduled`)
       const inFlight = cluster.runningGateway()?.status().inFlight ?? 0
-      if (inFlight > IN_FLIGHT_MAX) wrong(`the gateway answers ${inFlight} requests at once`)
+      if (inFlight > IN_FLIGHT_MAX) wrong(`the gateway has ${inFlight} requests in flight`)
     },
     left: leftBehind,
     ended() {
@@ -36,7 +38,7 @@ export function createBoundedChecker({ world, network, cluster }: CheckerParts):
     },
   }
 
-  /** Describes a connection, timer or request that a cluster at rest should not have. */
+  /** Describes the first connection, timer or request that an idle cluster should not have, if any. */
   function leftBehind(): string | undefined {
     const masters = cluster.masters.length
     const replicas = cluster.replicas.length
@@ -47,7 +49,8 @@ export function createBoundedChecker({ world, network, cluster }: CheckerParts):
         name,
         replicas * cluster.streams + masters + gateways - 1,
       ]),
-      // Client, feed, gateway; where the cluster is attached, witnesses and replicas too.
+      // Execution client, feed and gateways. An attached cluster adds the witness connection and the
+      // replicas.
       ...cluster.masters.map(({ process }): [string, number] => [
         process.name,
         2 + gateways + (cluster.isAttached ? 1 + replicas : 0),
@@ -59,13 +62,14 @@ export function createBoundedChecker({ world, network, cluster }: CheckerParts):
     ])
     for (const [name, count] of expected) {
       const open = network.connectionsOf(name)
-      if (open.length > count) return `${name} needs ${count} connections at rest, and has ${open.join(', ')}`
+      if (open.length > count)
+        return `${name} should have at most ${count} connections when idle, but has ${open.join(', ')}`
     }
     for (const process of cluster.processes) {
       const timers = process.life()?.timers() ?? 0
-      if (timers > TIMERS_AT_REST_MAX) return `${process.name} has ${timers} timers at rest`
+      if (timers > TIMERS_AT_REST_MAX) return `${process.name} has ${timers} timers when idle`
     }
     const inFlight = cluster.runningGateway()?.status().inFlight ?? 0
-    return inFlight === 0 ? undefined : `the gateway answers ${inFlight} requests at rest`
+    return inFlight === 0 ? undefined : `the gateway has ${inFlight} requests in flight when idle`
   }
 }

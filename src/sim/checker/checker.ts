@@ -1,6 +1,6 @@
 /**
- * The interface of a checker: events of a run, and the parts that a checker may inspect. Each promise has its
- * own checker in its own file.
+ * Interface of an invariant checker: the hooks that a simulation run calls, and the components that a checker
+ * may inspect. Each promise in docs/promises.md has a checker in its own file.
  */
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
@@ -12,20 +12,20 @@ import type { Snapshot } from '#store/snapshot.ts'
 import type { Decisions } from '#sim/expected/decisions.ts'
 
 export interface Checker {
-  /** A user received an answer, bound to this block. */
+  /** Called when a user receives a response whose headers name a block. */
   answered?(answer: BoundAnswer): void
-  /** A replica committed a transaction. */
+  /** Called after a replica commits a store transaction. */
   committed?(replica: string, snapshot: Snapshot): void
-  /** Called at intervals during the run. */
+  /** Called periodically during the run. */
   sampled?(): void
   /**
-   * Describes something that must still end after all faults are healed, before the final comparison.
-   * Undefined if nothing is left.
+   * Describes any work that must still finish between the healing of all faults and the final comparison.
+   * Returns undefined if there is none.
    */
   left?(): string | undefined
   /**
-   * All faults are healed and the cluster is at rest, so all replicas should be equal. `decisions` holds the
-   * feed's decision after each record.
+   * Called once all faults are healed and the cluster is idle, when all replicas should be identical.
+   * `decisions` holds the expected fork choice after each feed record.
    */
   ended?(decisions: Decisions): void
 }
@@ -40,6 +40,6 @@ export interface CheckerParts {
 export interface BoundAnswer {
   readonly exchange: Exchange
   readonly items: Extract<Exchange['outcome'], { kind: 'answered' }>['items']
-  /** The block that the response's headers name. */
+  /** The block named in the response headers. */
   readonly block: BuiltBlock
 }

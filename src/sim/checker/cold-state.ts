@@ -1,6 +1,7 @@
 /**
- * P1, exact, for state from before the feed. Whatever a replica keeps of it is the state of the feed's first block: a
- * key that was changed since then is in the store itself. So a value from any other block is wrong for ever.
+ * Checker for P1 (exact) on state that replicas fetch on demand. Everything in a replica's base store must
+ * equal the state at the feed's start block, because keys that changed later are in the main store. A value
+ * from any other block would stay wrong forever.
  */
 import { stored } from '#sim/storage/stored.ts'
 import { readBase } from '#store/base-state/base.ts'
@@ -14,7 +15,10 @@ import type { Item } from '#sim/user/exchange.ts'
 import type { Checker, CheckerParts } from './checker.ts'
 
 export interface ColdStateChecker extends Checker {
-  /** Answers about state that no block of the feed had changed: it came from a client, or was kept here. */
+  /**
+   * Returns the number of results for state that no block on the feed had changed. Such state came from an
+   * execution client or from the base store.
+   */
   reads(): number
 }
 
@@ -32,7 +36,7 @@ export function createColdStateChecker(parts: CheckerParts): ColdStateChecker {
       const difference = stateDifference(reader, first.model, first.model)
       reader.release()
       if (difference !== undefined)
-        world.violate('P1', `${process.name} keeps a wrong state from before the feed: ${difference}`)
+        world.violate('P1', `${process.name} has incorrect state in its base store: ${difference}`)
     })
   return {
     answered({ exchange, items, block }) {
@@ -55,7 +59,7 @@ function isUnchanged(question: StateQuestion, first: BuiltBlock, last: BuiltBloc
   return true
 }
 
-/** The block whose state the store began with, whether it knows that state or not. */
+/** Returns the block at which the store was initialized, whether or not the store has that block's state. */
 export function firstBlock(
   { hashAt, headersFrom }: Pick<Snapshot, 'hashAt' | 'headersFrom'>,
   find: CheckerParts['consensus']['block'],

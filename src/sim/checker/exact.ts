@@ -1,7 +1,8 @@
 /**
- * P1, exact: a replica's state and answers at a block match the block's own transactions. Balances, nonces
- * and slots must equal the plain model's; receipts and logs must equal the builder's. The check runs at every
- * commit, and at the end for every block that is kept.
+ * Checker for P1 (exact): a replica's state and responses at a block must match that block's transactions.
+ * Balances, nonces and storage slots are compared with the reference model, and receipts and logs with the
+ * block builder's. The check runs on every commit and response, and at the end of the run for every retained
+ * block.
  */
 import { toHex } from '#lib/bytes.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
@@ -34,7 +35,7 @@ export function createExactChecker({ world, consensus, cluster }: CheckerParts):
       for (const [i, question] of exchange.questions.entries()) {
         const difference = answerDifference(question, items[i] as Item, block, consensus.block)
         if (difference !== undefined)
-          wrong(`${exchange.user} got a wrong answer about block ${block.number}: ${difference}`)
+          wrong(`${exchange.user} received an incorrect result at block ${block.number}: ${difference}`)
       }
     },
     ended() {
@@ -55,11 +56,13 @@ function differenceAt(snapshot: Snapshot, { number, model }: BuiltBlock, find: F
   return stateDifference(snapshot.stateAt(number), model, first)
 }
 
-/** Compares all blocks of the chain that the replica keeps. */
+/**
+ * Compares every block that the replica retains with the canonical chain, and describes the first difference.
+ */
 function chainDifference(snapshot: Snapshot, head: BuiltBlock, find: Find): string | undefined {
   const from = Math.max(1, snapshot.chainFrom)
   for (let at: BuiltBlock | undefined = head; at !== undefined && at.number >= from; at = at.parent) {
-    if (snapshot.hashAt(at.number) !== at.hash) return `block ${at.number} is a different block`
+    if (snapshot.hashAt(at.number) !== at.hash) return `block ${at.number} has the wrong hash`
     const receipts = snapshot.receipts(at.number) ?? []
     if (receipts.length !== at.receipts.length) return `block ${at.number} has ${receipts.length} receipts`
     for (const [i, receipt] of at.receipts.entries()) {
@@ -78,14 +81,17 @@ function chainDifference(snapshot: Snapshot, head: BuiltBlock, find: Find): stri
   return undefined
 }
 
-/** Undo and reads must reach back to the horizon, and to the finalized block. */
+/**
+ * Checks that the state history covers both the configured window and the finalized block, as undo and
+ * historical reads require.
+ */
 function historyDifference(
   { heads, headersFrom, historyFrom }: Snapshot,
   horizonBlocks: number,
 ): string | undefined {
   const wanted = Math.max(headersFrom, Math.min(heads.head.number - horizonBlocks, heads.finalized.number))
   if (historyFrom <= wanted) return undefined
-  return `history is kept from block ${historyFrom} on, and should be from ${wanted} on, at head ${heads.head.number}`
+  return `state history starts at block ${historyFrom}, expected ${wanted} or lower at head ${heads.head.number}`
 }
 
 function logText({
@@ -98,21 +104,21 @@ function logText({
   return [...topics, data].map((bytes) => toHex(bytes)).join(':')
 }
 
-/** Compares an answer with the expected value. Missing answers are another checker's task. */
+/** Compares a result with the expected value. Errors and null results are left to never-invented.ts. */
 function answerDifference(question: Question, item: Item, bound: BuiltBlock, find: Find): string | undefined {
   if ('error' in item || item.result === null) return undefined
   switch (question.kind) {
     case 'balance':
     case 'nonce':
     case 'slot': {
-      // State at a block hash never changes, even off the served chain.
+      // The state at a block hash never changes, even if the block is not on the served chain.
       const { place } = question
       const at = typeof place === 'object' ? find(place.hash) : placed(place, bound)
       if (at === undefined) return undefined
       const wanted = valueOf(question, at.model)
       return BigInt(String(item.result)) === wanted
         ? undefined
-        : `${question.kind} at ${JSON.stringify(question.place)} is ${String(item.result)}, and should be ${wanted}`
+        : `${question.kind} at ${JSON.stringify(question.place)} is ${String(item.result)}, expected ${wanted}`
     }
     case 'code':
       return item.result === toHex(NOTEBOOK_CODE) ? undefined : `the code is ${String(item.result)}`

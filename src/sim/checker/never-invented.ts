@@ -1,7 +1,7 @@
 /**
- * P4, never invented: an object that exists at the bound block is never reported as absent, and a block that
- * was shown stays known until a reorganisation removes it. A request for unknown data fails with a retryable
- * code or with geth's own error, never with an invented value.
+ * Checker for P4 (never invented): an object that exists at the response's block is never reported as absent,
+ * and a block that was served stays known until a reorg removes it. A request for unavailable data must fail
+ * with a retryable code or with geth's own error, and never return a made-up value.
  */
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { type Reach, reachOf } from '#sim/expected/reach.ts'
@@ -21,7 +21,7 @@ export function createNeverInventedChecker(parts: CheckerParts): Checker {
         if (why !== undefined)
           world.violate(
             'P4',
-            `${exchange.user} asked at block ${block.number} ${block.hash} for ${JSON.stringify(question)}: ${why}`,
+            `${exchange.user} requested ${JSON.stringify(question)} at block ${block.number} ${block.hash}: ${why}`,
           )
       }
     },
@@ -38,7 +38,7 @@ function invented(question: Question, item: Item, bound: BuiltBlock, kept: Kept)
     if (RETRIED.includes(item.error.code)) return undefined
     return mayBeRefused(question, bound, kept)
       ? undefined
-      : `refused with ${item.error.code} ${item.error.message}`
+      : `rejected with ${item.error.code} ${item.error.message}`
   }
   const wanted = blockWanted(question, bound)
   if (wanted === undefined) return undefined
@@ -46,13 +46,14 @@ function invented(question: Question, item: Item, bound: BuiltBlock, kept: Kept)
   if (wanted === 'none') {
     // A pending transaction has no block yet.
     const isNothing = item.result === null || (question.kind === 'transaction' && blockHash === null)
-    return isNothing ? undefined : `it is in block ${blockHash}, which is not on its chain`
+    return isNothing ? undefined : `reported in block ${blockHash}, which is not on the served chain`
   }
-  if (item.result === null) return `null, but it is in block ${wanted.number} of its chain`
-  return blockHash === wanted.hash ? undefined : `it is block ${blockHash}, and should be ${wanted.hash}`
+  if (item.result === null)
+    return `result is null, but the object is in block ${wanted.number} of the served chain`
+  return blockHash === wanted.hash ? undefined : `reported block ${blockHash}, expected ${wanted.hash}`
 }
 
-/** The block that the answer should name. Undefined if another checker covers this question. */
+/** Returns the block that the result should refer to, or undefined if another checker covers this query. */
 function blockWanted(question: Question, bound: BuiltBlock): BuiltBlock | 'none' | undefined {
   switch (question.kind) {
     case 'byHash':
@@ -67,7 +68,7 @@ function blockWanted(question: Question, bound: BuiltBlock): BuiltBlock | 'none'
   }
 }
 
-/** The block of this chain that contains the transaction. */
+/** Returns the block on the chain of `bound` that contains the transaction, if any. */
 function including(transaction: string, bound: BuiltBlock): BuiltBlock | undefined {
   for (let at: BuiltBlock | undefined = bound; at !== undefined; at = at.parent)
     if (at.block.transactions.some(({ hash }) => toHex(hash) === transaction)) return at
@@ -75,8 +76,9 @@ function including(transaction: string, bound: BuiltBlock): BuiltBlock | undefin
 }
 
 /**
- * Some requests may be refused by name: blocks off the bound chain, marks that do not exist yet, and state
- * below the horizon when no master's client is reachable.
+ * Reports whether a non-retryable error is acceptable for the query: for blocks off the served chain, for
+ * safe or finalized blocks that do not exist yet, and for state older than the history window when no
+ * master's execution client is reachable.
  */
 function mayBeRefused(
   question: Question,
@@ -89,7 +91,7 @@ function mayBeRefused(
     case 'slot':
     case 'code':
     case 'proof': {
-      if (isAttached && question.kind === 'proof') return true // only a client has proofs
+      if (isAttached && question.kind === 'proof') return true // only an execution client can serve proofs
       const at = placed(question.place, bound)
       return at === undefined || at.number < bound.number - horizonBlocks || isForgotten(at)
     }

@@ -1,7 +1,8 @@
 /**
- * P5, nothing lost and nothing twice. Records promised to be on the feed are there and unchanged (the feed
- * watch also checks this during the run). An accepted transaction has reached a client. Every table of a
- * replica's store equals the same table of a store built from the feed in one go without faults.
+ * Checker for P5 (nothing lost, nothing applied twice):
+ * - Every acknowledged record is on the feed, unchanged. The feed monitor also checks this during the run.
+ * - Every accepted transaction has reached an execution client.
+ * - Every table of a replica's store equals that of a store rebuilt from the feed in one pass without faults.
  */
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
@@ -26,7 +27,10 @@ import type { Checker, CheckerParts } from './checker.ts'
 
 export function createNothingLostChecker({ world, cluster }: CheckerParts, genesis: Genesis): Checker {
   const wrong = (what: string): void => world.violate('P5', what)
-  /** A store that began without a state also keeps what it learned from undone blocks. */
+  /**
+   * A store that started with partial state also retains rows that it learned from blocks that were later
+   * undone.
+   */
   const isGrown = (table: string): boolean =>
     cluster.isAttached && (table === 'accounts' || table === 'storage')
   return {
@@ -37,16 +41,16 @@ export function createNothingLostChecker({ world, cluster }: CheckerParts, genes
         if (item.result !== question.transaction)
           wrong(`${exchange.user} sent ${question.transaction} and got the hash ${String(item.result)}`)
         if (!cluster.clients.some(({ client }) => client.took(question.transaction)))
-          wrong(`${exchange.user} was told that ${question.transaction} was accepted, but no client has it`)
+          wrong(
+            `transaction ${question.transaction} of ${exchange.user} was accepted, but no execution client received it`,
+          )
       }
     },
     ended() {
       const records = cluster.watch.records()
       const promised = cluster.watch.promisedNext()
       if (records.length < promised)
-        return wrong(
-          `position ${promised - 1} of the feed was promised, but the feed ends at ${records.length}`,
-        )
+        return wrong(`feed position ${promised - 1} was acknowledged, but the feed ends at ${records.length}`)
       const [first] = cluster.replicas
       const identity = first && openStore(first.disk.kv, { compress: stored }).identity()
       if (identity === undefined) return wrong('a replica has no store')
@@ -70,7 +74,7 @@ export function createNothingLostChecker({ world, cluster }: CheckerParts, genes
   }
 }
 
-/** Rows of `own` whose keys are in `fresh` too. */
+/** Returns the rows of `own` whose keys are also in `fresh`. */
 function shared(own: readonly string[], fresh: readonly string[]): readonly string[] {
   const keyOf = (row: string): string => row.slice(0, row.indexOf(' '))
   const keys = new Set(fresh.map(keyOf))
@@ -82,7 +86,7 @@ function firstDifference(own: readonly string[], fresh: readonly string[]): stri
     (_, at) => own[at] !== fresh[at],
   )
   if (i < 0) return undefined
-  return `differs at row ${i} of ${own.length} and ${fresh.length}: ${own[i] ?? 'nothing'} in place of ${fresh[i] ?? 'nothing'}`
+  return `differs at row ${i} (${own.length} rows, expected ${fresh.length}): got ${own[i] ?? 'nothing'}, expected ${fresh[i] ?? 'nothing'}`
 }
 
 function builtAnew(
@@ -93,16 +97,16 @@ function builtAnew(
   const kv = memoryKeyValue()
   const store = openStore(kv, { compress: stored, trie })
   const [beginning] = records
-  assert(beginning !== undefined, 'a feed has a beginning')
+  assert(beginning !== undefined, 'the feed must not be empty')
   const { body } = decodeRecord(beginning.bytes)
-  assert(body.kind === 'generation', 'a feed begins with its generation')
+  assert(body.kind === 'generation', 'the first feed record must be a generation record')
   const header = headerFromRlp(body.baseHeader)
   const { living } = body
   store.initialise(identity, living === undefined ? { ...genesis, header } : { ...living, header })
   const machine = createFeedMachine()
   machine.step(0, decodeRecord(beginning.bytes))
   const born = machine.heads()
-  assert(born !== undefined, 'a feed has heads from its generation on')
+  assert(born !== undefined, 'the generation record must set the heads')
   store.commit((writer) => {
     writer.setMarks({ safe: born.safe, finalized: born.finalized, verified: born.head })
     writer.setMachine(
@@ -110,7 +114,7 @@ function builtAnew(
       encodeFeedProgress({ decidedAt: 0, lastDigest: keccak256(beginning.bytes), machine: machine.encode() }),
     )
   })
-  // A clock that advances an hour at each reading, so that the applier holds no head back.
+  // This clock advances an hour on every read, so the applier never delays a head.
   let nowMs = 0
   const clock = {
     nowMs: () => (nowMs += 3_600_000),
@@ -135,7 +139,7 @@ function builtAnew(
     )
     applier.take(records.slice(standing.position))
     applier.flush()
-    if (applier.isOver()) continue // the feed goes on behind a gap
+    if (applier.isOver()) continue // the feed continues after a gap
     while (applier.tidy()) continue
     return dumpTables(kv)
   }

@@ -1,8 +1,10 @@
 /**
- * P3, one head. All users of the gateway are treated as one client. The head of an answer is never older, by
- * feed position, than the head of an answer received before the request. This holds across restarts of the
- * gateway. The finalized block never goes down. A replica moves to a lower head only after holding it back
- * for a while. Its head is always the one that the feed's records decide.
+ * Checker for P3 (one head). It treats all users of the gateway as a single caller, and checks that:
+ * - the head of a response is never at an earlier feed position than the head of any response received before
+ *   the request was sent, even across gateway restarts;
+ * - the finalized block never decreases;
+ * - a replica moves to a lower head only after a hold period;
+ * - a replica's head is always the one that fork choice selects from the feed's records.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -13,8 +15,8 @@ import type { BoundAnswer, Checker, CheckerParts } from './checker.ts'
 import { type Decided, type Decisions, isOn } from '#sim/expected/decisions.ts'
 
 /**
- * A hold lasts two block times, and replicas assume a block time of at least 50 ms. The margin is for clocks
- * that run fast.
+ * Minimum hold period before a lower head. A hold lasts two block times, and replicas assume a block time of
+ * at least 50 ms. The margin allows for fast clocks.
  */
 const HOLD_MS_MIN = 80
 
@@ -30,7 +32,7 @@ interface Shown {
 interface Commit {
   readonly replica: string
   readonly atMs: number
-  /** One past the last record that the replica has taken. */
+  /** One past the position of the last record that the replica has applied. */
   readonly position: number
   readonly head: BuiltBlock
   readonly safe: BlockRef
@@ -46,7 +48,7 @@ export function createOneHeadChecker({ world, consensus, cluster }: CheckerParts
     answered(answer) {
       const { sentMs, receivedMs, user, minBlock } = answer.exchange
       if (answer.block.number < minBlock)
-        wrong(`${user} asked for block ${minBlock} or above and was answered at ${answer.block.number}`)
+        wrong(`${user} requested block ${minBlock} or higher but was served at block ${answer.block.number}`)
       const finalized = markOf(answer, 'finalized')
       const safe = markOf(answer, 'safe')
       shown.push({
@@ -60,7 +62,7 @@ export function createOneHeadChecker({ world, consensus, cluster }: CheckerParts
     },
     committed(replica, { heads, position }) {
       const head = consensus.block(heads.head.hash)
-      assert(head !== undefined, 'the head of a replica is a block that was built')
+      assert(head !== undefined, "a replica's head must be a simulated block")
       const { safe, finalized } = heads
       commits.push({
         replica,
@@ -102,18 +104,21 @@ function checkCommit(
 ): void {
   const decided: Decided | undefined = decisions.after(position - 1)
   if (decided === undefined)
-    return wrong(`${replica} has taken record ${position - 1}, which is not on the feed`)
+    return wrong(`${replica} applied record ${position - 1}, which is not on the feed`)
   if (decided.head !== head)
     wrong(
-      `${replica} is at block ${head.number} ${head.hash} after record ${position - 1}, which decided ${decided.head.number} ${decided.head.hash}`,
+      `${replica} is at block ${head.number} ${head.hash} after record ${position - 1}, expected ${decided.head.number} ${decided.head.hash}`,
     )
   if (decided.safe.hash !== safe.hash || decided.finalized.hash !== finalized.hash)
     wrong(
-      `after record ${position - 1} ${replica} has safe ${describe(safe)} and finalized ${describe(finalized)}, but the feed decided ${describe(decided.safe)} and ${describe(decided.finalized)}`,
+      `after record ${position - 1} ${replica} has safe ${describe(safe)} and finalized ${describe(finalized)}, expected ${describe(decided.safe)} and ${describe(decided.finalized)}`,
     )
 }
 
-/** A replica must hold back a lower head for a while between the record that decides it and the commit. */
+/**
+ * Checks that the hold period passes between the record that selects a lower head and the replica's commit of
+ * it.
+ */
 function checkHolds(
   commits: readonly Commit[],
   decisions: Decisions,
@@ -134,7 +139,7 @@ function checkHolds(
   }
 }
 
-/** The first record after `before` from which the decided head stays lower until `commit`. */
+/** Returns the first position after `before` from which the selected head stays lower until `commit`. */
 function firstLower(decisions: Decisions, before: Commit, commit: Commit): number {
   let first = commit.position - 1
   while (first > before.position && decisions.after(first - 1).head.number < before.head.number) first--
@@ -142,8 +147,9 @@ function firstLower(decisions: Decisions, before: Commit, commit: Commit): numbe
 }
 
 /**
- * Assigns to each answer the earliest possible feed position. It must not be before the position of any
- * answer received before the request. If no such position exists, the served head went back.
+ * Assigns each response the earliest feed position that is consistent with its head and not before the
+ * position of any response received before its request. If there is no such position, the served head moved
+ * backwards.
  */
 function checkHistory(
   shown: readonly Shown[],
@@ -165,7 +171,7 @@ function checkHistory(
     const place = places.get(each.block)?.find((one) => one.until >= floor)
     if (place === undefined) {
       wrong(
-        `${each.user} was answered at block ${each.block.number} ${each.block.hash} at ${each.receivedMs.toFixed(1)} ms, which was not the head at or after record ${floor}, the position of an earlier answer`,
+        `${each.user} was served block ${each.block.number} ${each.block.hash} at ${each.receivedMs.toFixed(1)} ms, which was not the head at or after record ${floor}, the position of an earlier response`,
       )
       return placeOf
     }
@@ -174,7 +180,7 @@ function checkHistory(
   return placeOf
 }
 
-/** For each block, the ranges of feed positions at which it was the head. */
+/** Maps each block to the ranges of feed positions at which it was the head. */
 function placesOf(
   decisions: Decisions,
 ): Map<BuiltBlock, { readonly from: number; readonly until: number }[]> {
@@ -203,11 +209,13 @@ function checkFinalized(shown: readonly Shown[], wrong: Wrong): void {
     for (; (byReceived[received]?.receivedMs ?? Number.POSITIVE_INFINITY) < each.sentMs; received++)
       floor = Math.max(floor, byReceived[received]?.finalized ?? 0)
     if ((each.finalized as number) < floor)
-      return wrong(`${each.user} was told that block ${each.finalized} is final, after ${floor} had been`)
+      return wrong(
+        `${each.user} received finalized block ${each.finalized} after block ${floor} had been reported as finalized`,
+      )
   }
 }
 
-/** The safe block may go down only if a reorganisation removed a safe block between the two answers. */
+/** Checks that the safe block decreases only if a reorg removed a safe block between the two responses. */
 function checkSafe(
   shown: readonly Shown[],
   places: ReadonlyMap<Shown, number>,
@@ -216,7 +224,7 @@ function checkSafe(
   wrong: Wrong,
 ): void {
   const withMark = shown.filter((each) => each.safe !== undefined && places.has(each))
-  /** Tells whether no reorganisation removed a safe block in this period. */
+  /** Reports whether the period passed without a reorg that removed a safe block. */
   const stayed = (from: number, untilMs: number): boolean => {
     for (let at = from + 1; at < decisions.end && (readableMs(at) ?? untilMs) < untilMs; at++)
       if (!isOn(decisions.after(at).head, decisions.after(at - 1).safe)) return false
@@ -228,7 +236,7 @@ function checkSafe(
       if (earlier.receivedMs >= later.sentMs || after.number >= before.number) continue
       if (stayed(places.get(earlier) as number, later.receivedMs))
         return wrong(
-          `${later.user} was told that block ${after.number} is safe, after ${before.number} ${before.hash} had been, and no safe block was reorganised away`,
+          `${later.user} received safe block ${after.number} after ${before.number} ${before.hash} had been reported as safe, although no reorg removed a safe block`,
         )
     }
 }

@@ -1,23 +1,24 @@
 /**
- * P6, no collective stall: operators never have permission to stall two clients at once, and every
- * maintenance ends. The check only uses the permissions that operators received and their actions, not the
- * feed's leases.
+ * Checker for P6 (no collective stall): operators never hold permission to stall two execution clients at
+ * once, and every maintenance window ends. Mutual exclusion is checked only from the permissions that
+ * operators received and from their actions, not from the leases on the feed.
  */
 import { createReadBack } from '#master/feed/read-back.ts'
 import type { FeedWatch } from '#sim/cluster/feed-watch.ts'
 import type { World } from '#sim/world/world.ts'
 
 export interface MaintenanceWatch {
-  /** An operator received permission to stall the client. */
+  /** Records that an operator received permission to stall the master's execution client. */
   began(master: string): void
-  /** The operator's work is done, and the client no longer stalls. */
+  /** Records that the operator has finished and the execution client is running again. */
   worked(master: string): void
-  /** The lease was returned. */
+  /** Records that the lease was released. */
   ended(master: string): void
-  /** Number of finished maintenances. */
+  /** Returns the number of completed maintenance windows. */
   count(): number
   /**
-   * Describes a maintenance that is still open, for an operator or on the feed. Undefined if there is none.
+   * Describes a maintenance window that an operator or the feed still has open. Returns undefined if there is
+   * none.
    */
   left(): string | undefined
 }
@@ -28,14 +29,14 @@ export function createMaintenanceWatch(world: World, feed: FeedWatch): Maintenan
   let count = 0
   return {
     began(master) {
-      world.trace.line('operator', `may stall the client of ${master}`)
+      world.trace.line('operator', `may stall the execution client of ${master}`)
       for (const other of stalled)
-        world.violate('P6', `the clients of ${other} and of ${master} may be stalled at once`)
+        world.violate('P6', `the execution clients of ${other} and ${master} may be stalled at the same time`)
       stalled.add(master)
       open.add(master)
     },
     worked(master) {
-      world.trace.line('operator', `is done with the client of ${master}`)
+      world.trace.line('operator', `finished work on the execution client of ${master}`)
       stalled.delete(master)
     },
     ended(master) {
@@ -44,7 +45,7 @@ export function createMaintenanceWatch(world: World, feed: FeedWatch): Maintenan
     },
     count: () => count,
     left() {
-      if (open.size > 0) return `the client of ${[...open].join(', ')} is under maintenance`
+      if (open.size > 0) return `the execution client of ${[...open].join(', ')} is under maintenance`
       const reader = createReadBack('reader', NOT_RANDOM, { onAlarm() {}, onLease() {} })
       for (const record of feed.records()) reader.take(record)
       const [lease] = reader.leases.open()

@@ -1,8 +1,11 @@
 /**
- * P2, proven: if a store keeps a state trie, its root must equal the state root in the block's header. This
- * holds after every commit and for every kept block, also off the chain. The builder computes the header's
- * root from the model's whole state. Proofs from that root must lead to the model's values.
- * Where masters must agree, no replica ever has the state of a master that lies. Elsewhere no store has it in the end.
+ * Checker for P2 (proven). If a store maintains a state trie, its root must equal the state root in the block
+ * header, which the block builder computes from the reference model's full state. This holds after every
+ * commit and for every retained block, including non-canonical ones. Merkle proofs against that root must
+ * yield the model's values.
+ *
+ * If a quorum of masters is required, no replica may ever hold the state published by a dishonest master.
+ * Otherwise no store may hold it at the end of the run.
  */
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
@@ -30,7 +33,7 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerParts)
   const { lying } = cluster
   const refuseLie = (name: string, snapshot: Snapshot): void => {
     const number = firstLie(snapshot)
-    if (number !== undefined) wrong(`${name} has an invented account at block ${number}`)
+    if (number !== undefined) wrong(`${name} has a forged account at block ${number}`)
   }
   return {
     committed(replica, snapshot) {
@@ -51,7 +54,7 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerParts)
           at === undefined ? undefined : failureOf(() => answerDifference(question, item.result as Proof, at))
         if (difference !== undefined)
           wrong(
-            `${exchange.user} was given a proof at block ${at?.number} for ${JSON.stringify(question)}: ${difference}`,
+            `${exchange.user} received an invalid proof at block ${at?.number} for ${JSON.stringify(question)}: ${difference}`,
           )
       }
     },
@@ -73,7 +76,9 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerParts)
   }
 }
 
-/** Checks every block whose state is kept. */
+/**
+ * Verifies the state root and proofs of every block whose state is retained, and describes the first failure.
+ */
 function historyDifference(snapshot: Snapshot, head: BuiltBlock): string | undefined {
   for (
     let at: BuiltBlock | undefined = head;
@@ -89,7 +94,7 @@ function historyDifference(snapshot: Snapshot, head: BuiltBlock): string | undef
 
 function stateDifference(snapshot: Snapshot, block: BuiltBlock): string | undefined {
   const proofs = snapshot.proofsAt(block.number)
-  if (proofs === undefined) return 'there is no trie'
+  if (proofs === undefined) return 'the store has no trie'
   const { stateRoot } = block.header
   if (!equalBytes(proofs.stateRoot(), stateRoot)) return `the root is ${toHex(proofs.stateRoot())}`
   for (let i = 0; i < SENDERS; i++) {
@@ -134,12 +139,12 @@ function accountDifference(
 ): string | undefined {
   const leaf = readLeaf(root, keccak256(who), proof)
   const address = toHex(who)
-  if (leaf === undefined) return `it proves that there is no account ${address}`
+  if (leaf === undefined) return `the proof shows that account ${address} does not exist`
   const [nonce, balance] = decodeRlp(leaf) as readonly RlpItem[]
   const wanted = [rlpOf(model.nonces.get(address) ?? 0), rlpOf(model.balances.get(address) ?? 0n)]
   return equalBytes(encodeRlp([nonce as RlpItem, balance as RlpItem]), encodeRlp(wanted))
     ? undefined
-    : `it proves another nonce or balance of ${address}`
+    : `the proof shows a wrong nonce or balance for ${address}`
 }
 
 function slotDifference(
@@ -151,16 +156,17 @@ function slotDifference(
   const wanted = trimZeros(bigintTo(model.slots.get(slot) ?? 0n, 32))
   const isEmpty = proof.length === 0 && toHex(root) === EMPTY_TRIE_ROOT
   const leaf = isEmpty ? undefined : readLeaf(root, keccak256(slotOf(slot)), proof)
-  if (leaf === undefined) return wanted.length === 0 ? undefined : `it proves that slot ${slot} is empty`
-  return equalBytes(leaf, encodeRlp(wanted)) ? undefined : `it proves another value of slot ${slot}`
+  if (leaf === undefined)
+    return wanted.length === 0 ? undefined : `the proof shows that slot ${slot} is empty`
+  return equalBytes(leaf, encodeRlp(wanted)) ? undefined : `the proof shows a wrong value for slot ${slot}`
 }
 
 function storageRootIn(leaf: Uint8Array | undefined): Uint8Array {
-  assert(leaf !== undefined, 'the contract exists at every block')
+  assert(leaf !== undefined, 'the contract must exist at every block')
   return (decodeRlp(leaf) as readonly Uint8Array[])[2] as Uint8Array
 }
 
-/** Reports an invalid proof as a difference. */
+/** Runs `check`, and returns the message of any error it throws (an invalid proof) as the difference. */
 function failureOf(check: () => string | undefined): string | undefined {
   try {
     return check()

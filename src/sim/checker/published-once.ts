@@ -1,9 +1,10 @@
 /**
- * Every frame is published once (architecture §4, "Publishing once"), as far as that is possible. A master
- * never publishes a frame that it knows to be complete on the feed with the same delta. It knows all records
- * that it has read. After opening a feed or standing still for long, it reads the feed before it publishes,
- * so it also knows all records readable at that moment. Two masters that have not read each other's records
- * yet may both publish a frame.
+ * Checks that masters avoid duplicate frames wherever they can (docs/fork-choice.md).
+ *
+ * A master must not publish a frame if it could know that the feed already holds the complete frame with the
+ * same delta. It is expected to know every record that it has read. After opening the feed or a long stall it
+ * must read the feed before publishing, so it is also expected to know every record that was readable at that
+ * moment. Two masters that have not yet read each other's records may both publish a frame.
  */
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { Checker, CheckerParts } from './checker.ts'
@@ -20,7 +21,7 @@ export function createPublishedOnceChecker({ world, cluster }: CheckerParts): Ch
           const block = `block ${body.block.number}`
           world.violate(
             'P5',
-            `${master} knew the feed below ${knownNext} but published ${block} again, which is complete at ${at}`,
+            `${master} should have read the feed up to position ${knownNext}, but republished ${block}, which is complete at position ${at}`,
           )
         }
       }

@@ -1,4 +1,7 @@
-/** The JSON-RPC that a master asks of an execution client, answered from built blocks. */
+/**
+ * JSON-RPC handler of the simulated execution client. Serves the methods that a master calls, using the
+ * blocks from the block builder.
+ */
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
@@ -39,7 +42,7 @@ export function answerCall(
   return { answer: `{"jsonrpc":"2.0","id":${id},${rest}}`, subscribes: method === 'eth_subscribe' }
 }
 
-/** Undefined for an unknown method. */
+/** Handles the methods that do not read state. Returns undefined for an unknown method. */
 function outcomeOf(
   method: string,
   params: readonly unknown[],
@@ -71,14 +74,17 @@ function outcomeOf(
   }
 }
 
-/** Like geth, it answers a repeated transaction with an error that says it is known. */
+/** Adds a transaction to the pool. Like geth, it rejects a duplicate with "already known". */
 function poolAnswer(hash: string, pool: Pool): Outcome {
   if (pool.has(hash)) return ALREADY_KNOWN
   pool.add(hash)
   return `"${hash}"`
 }
 
-/** Like geth, it finds any block by hash that the client has ever had, on its current branch or not. */
+/**
+ * Resolves a block selector. Like geth, it finds any block that the client has imported by its hash,
+ * canonical or not.
+ */
 function at(place: unknown, view: ClientView, known: Known): BuiltBlock | undefined {
   if (typeof place === 'object' && place !== null) return known((place as { blockHash: string }).blockHash)
   if (place === 'latest' || place === 'pending') return view.head

@@ -1,7 +1,9 @@
 /**
- * Builds real blocks with the core. They contain transfers, notes in a contract, withdrawals, or nothing.
- * Built blocks are cached by parent and content across runs of this process, because building a block costs
- * more than all later work with it.
+ * Builds the blocks of the simulated chain by executing them with revm. A block contains transfers, storage
+ * writes to the test contract, withdrawals, or nothing.
+ *
+ * Blocks are cached by parent and content across all runs in this process, because building a block costs
+ * more than everything that is later done with it.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Block, Withdrawal } from '#chain/block/frame.ts'
@@ -24,7 +26,7 @@ import { firstModel, type Model, nextModel, slotOf, type Wish } from './model.ts
 import { noteReads } from './noted-reads.ts'
 import { type StateTries, triesOf } from './state-tries.ts'
 
-/** A block of the simulated chain, with all data that a request can ask for. */
+/** A block of the simulated chain, with all the data needed to serve requests about it. */
 export interface BuiltBlock {
   readonly number: number
   readonly hash: BlockHash
@@ -35,7 +37,7 @@ export interface BuiltBlock {
   readonly model: Model
   readonly state: MapState
   readonly tries: () => StateTries
-  /** Addresses of the accounts that its execution reads. */
+  /** Addresses of the accounts read during the block's execution. */
   readonly reads: ReadonlySet<Hex>
   /** The results of eth_getBlockByHash, with full transactions and with hashes only. */
   readonly json: { readonly full: string; readonly hashes: string }
@@ -51,25 +53,29 @@ const KEPT_MAX = 2_000
 
 const beneficiary = address(0xfee)
 
-/** Few variants on purpose: a block that is drawn again comes from the cache. */
+/** Number of possible children of a block. Deliberately small, so that most blocks come from the cache. */
 const VARIANTS = 4
 
 export interface BlockBuilder {
   readonly genesis: Genesis
   readonly first: BuiltBlock
-  /** Returns one of a few possible children of `parent`. Its timestamp is `blockMs` later, and a second at least. */
+  /**
+   * Returns one of a few possible children of `parent`. Its timestamp is `blockMs` later, but at least one
+   * second.
+   */
   next(parent: BuiltBlock, random: Prng, blockMs: number): BuiltBlock
   /**
-   * Clears the cache if it is large. Call it only between runs: within a run each block must be one object.
+   * Clears the cache if it has grown large. Call it only between runs, because a run compares blocks by
+   * identity.
    */
   tidy(): void
 }
 
 /**
- * How a header's state root is computed. 'true' uses the root of the model's state. 'sham' uses a cheaper
- * hash over the deltas, for runs in which no replica keeps a trie.
+ * How a header's state root is computed. 'true' uses the real root of the model's state. 'fake' uses a
+ * cheaper hash over the deltas, for runs in which no replica maintains a trie.
  */
-export type StateRoots = 'true' | 'sham'
+export type StateRoots = 'true' | 'fake'
 
 export function createBlockBuilder(genesis: Genesis, roots: StateRoots): BlockBuilder {
   const kept = new Map<string, BuiltBlock>()
@@ -114,7 +120,7 @@ function firstBlock(genesis: Genesis): BuiltBlock {
   }
 }
 
-/** `dice` is a 256-bit number that determines the whole content of the block. */
+/** Builds and executes a child of `parent`. The 256-bit number `entropy` determines its entire content. */
 function build(
   parent: BuiltBlock,
   dice: bigint,
@@ -156,7 +162,7 @@ function build(
   const rules = genesis.config.rulesAt(unproven.header.number, unproven.header.timestamp)
   const { view, reads } = noteReads(parent.state)
   const executed = executeBlock(unproven, rules, view)
-  assert(executed.kind === 'executed', 'simulated blocks can be executed')
+  assert(executed.kind === 'executed', 'a simulated block must execute successfully')
   const { root, bloom } = commitToReceipts(executed.receipts)
   const model = nextModel(parent.model, {
     wishes: wishes.map((one, i) => ({ wish: one, gasUsed: gasOf(executed.receipts, i) })),
@@ -193,7 +199,7 @@ function build(
   }
 }
 
-/** Computes a value lazily, because few blocks need it. */
+/** Memoizes `make` and defers the call, because few blocks need the value. */
 function once<T>(make: () => T): () => T {
   let made: T | undefined
   return () => (made ??= make())
@@ -206,7 +212,9 @@ function wish(draw: (bound: number) => number): Wish {
   return { kind: 'note', from, slot: 1 + draw(SLOTS), value: BigInt(draw(4)) }
 }
 
-/** Signatures are fake: the client names the senders, and execution proves them. */
+/**
+ * Encodes a transaction with a fake signature. The client reports the senders, and execution verifies them.
+ */
 function transactionOf(one: Wish, nonces: Map<string, number>): Transaction {
   const from = toHex(one.from)
   const nonce = nonces.get(from) ?? 0

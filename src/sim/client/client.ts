@@ -1,7 +1,7 @@
 /**
- * A simulated execution client. It learns late of new blocks, sometimes fails to notify its subscribers, and
- * is restarted. A restart may lose its newest blocks until it learns of them again. Its other blocks survive
- * restarts.
+ * Simulated execution client. It imports new blocks with a delay, sometimes fails to notify its subscribers,
+ * and can be restarted. A restart may lose the most recent blocks until the client imports them again; older
+ * blocks survive.
  */
 import type { Prng } from '#lib/prng.ts'
 import type { End, Network } from '#sim/net/network.ts'
@@ -11,12 +11,12 @@ import type { BuiltBlock } from './block-builder.ts'
 import { answerCall, type Pool } from './answers.ts'
 
 export interface ClientFaults {
-  /** Milliseconds until the client learns of a new block, drawn each time. */
+  /** Range of the delay before the client imports a new block, in milliseconds. Sampled for each block. */
   newsMs: { min: number; max: number }
   answerMs: { min: number; max: number }
-  /** Chance that subscribers are not notified of a new head. */
+  /** Probability that subscribers are not notified of a new head. */
   forgets: number
-  /** Chance that a restart loses blocks. */
+  /** Probability that a restart loses the most recent blocks. */
   losesBlocks: number
 }
 
@@ -25,9 +25,9 @@ export interface SimClient {
   readonly faults: ClientFaults
   readonly program: Program
   head(): BuiltBlock
-  /** Tells whether the client ever received this transaction. */
+  /** Reports whether the client has ever received this transaction. */
   took(hash: string): boolean
-  /** Runs `does` once, after the client has sent its next answer with a full block. */
+  /** Runs `callback` once, after the client sends its next response that contains a full block. */
   onceAnswered(does: () => void): void
 }
 
@@ -70,10 +70,10 @@ export function createSimClient(
     const { head, finalized } = view
     const lost = Math.min(random.between(1, BLOCKS_LOST_MAX), head.number - finalized.number)
     const back = ancestor(head, lost)
-    // Those of other branches too: no client has a block without its parent.
+    // Drop blocks on other branches too, because a client never has a block without its parent.
     for (const hash of known) if ((consensus.block(hash)?.number ?? 0) > back.number) known.delete(hash)
     view = { head: back, safe: finalized, finalized }
-    life.log.warn('lost its newest blocks', { head: describe(back) })
+    life.log.warn('lost recent blocks on restart', { head: describe(back) })
   }
 
   return {
@@ -87,7 +87,7 @@ export function createSimClient(
     program(life) {
       if (life.number > 1 && random.chance(faults.losesBlocks)) loseBlocks(life)
       const subscribers = new Set<End<string>>()
-      // The pool of this life: a restart empties it.
+      // The transaction pool belongs to this incarnation, so a restart empties it.
       const waiting = new Set<string>()
       const pool: Pool = {
         has: (hash) => waiting.has(hash),
@@ -109,7 +109,7 @@ export function createSimClient(
       life.onEnd(() => {
         if (hear === hearSoon) hear = undefined
       })
-      // Consensus clients repeat their news. After a restart they need a while to reconnect.
+      // A consensus client repeats its fork choice updates. After a restart it takes a while to reconnect.
       const again = (): void => {
         hear = hearSoon
         hearSoon()

@@ -1,8 +1,9 @@
 /**
- * The simulated chain of one run: it decides which block is the head, for which client, and when. One
- * canonical branch grows. Sometimes it is reorganised, to depth 8 or 64, onto a longer, equal or shorter
- * branch. Sometimes clients see two branches for a while, until one of them loses. Finalized blocks are on
- * every branch. `settle` ends all this and leaves one branch that only grows.
+ * Simulated consensus layer: decides which block is the head for each execution client, and when.
+ *
+ * One canonical branch grows. It is occasionally reorged, to depth 8 or 64, onto a longer, equal or shorter
+ * branch. Clients may also be split between two branches for a while, until one branch wins. Finalized blocks
+ * are on every branch. `settle` ends reorgs and splits, and leaves a single branch that only grows.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -19,7 +20,7 @@ export interface ClientView {
 export interface ConsensusOptions {
   readonly blockMs: number
   readonly clients: number
-  /** Chances per slot. */
+  /** This and the next three fields are probabilities per slot. */
   readonly reorg: number
   readonly split: number
   readonly missed: number
@@ -27,39 +28,42 @@ export interface ConsensusOptions {
   readonly depths: Depths
 }
 
-/** The maximum depth of reorganisations, and the distance of the finalized block that allows it. */
+/** The maximum reorg depth, and the finality lag that allows such reorgs. */
 export interface Depths {
   readonly reorgMax: number
   readonly finalLag: { readonly min: number; readonly max: number }
-  /** Blocks that exist before the run begins. */
+  /** Number of blocks that exist before the run starts. */
   readonly firstBlocks: number
-  /** The finalized block is never further below the head than this, from the beginning on. */
+  /** Upper bound on the distance between the head and the finalized block, from the start of the run. */
   readonly finalLagMax?: number
 }
 
 export interface Consensus {
   start(): void
-  /** Keeps one branch, which grows by a block every `blockMs`. There are no more reorganisations. */
+  /** Ends reorgs and splits. The remaining branch grows by one block every `blockMs`. */
   settle(blockMs: number): void
-  /** Ends block production. */
+  /** Stops block production. */
   stop(): void
   canonical(): ClientView
   /**
-   * Tells whether the block is on the canonical branch and was safe once. After the chain leaves a branch and
-   * returns to it, a lower block may be safe than before.
+   * Reports whether the block is canonical and was the safe block at some point. After the chain leaves a
+   * branch and returns to it, the safe block may be lower than before.
    */
   wasSafe(hash: string): boolean
-  /** The highest block number of any branch so far. */
+  /** Returns the highest block number on any branch so far. */
   highest(): number
   view(client: number): ClientView
   onNews(told: (client: number) => void): void
-  /** Finds any block of this run. */
+  /** Looks up any block of this run by hash. */
   block(hash: string): BuiltBlock | undefined
 }
 
 export const SHALLOW: Depths = { reorgMax: 8, finalLag: { min: 2, max: 9 }, firstBlocks: 0 }
 export const DEEP: Depths = { reorgMax: 64, finalLag: { min: 48, max: 72 }, firstBlocks: 66 }
-/** For clients that soon forget states: a feed begins at a finalized block whose state is still there. */
+/**
+ * Depths for clients with a short state history: a feed must start at a finalized block whose state is still
+ * available.
+ */
 export const FORGETFUL: Omit<Depths, 'firstBlocks'> = {
   reorgMax: 5,
   finalLag: { min: 2, max: 5 },
@@ -84,7 +88,7 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
   const { finalLagMax = Number.POSITIVE_INFINITY } = depths
   let { blockMs } = options
   let highest = 0
-  let mode: 'wild' | 'settled' | 'stopped' = 'wild'
+  let mode: 'unstable' | 'settled' | 'stopped' = 'unstable'
 
   const grow = (branch: Branch): void => {
     branch.tip = builder.next(branch.tip, random, blockMs)
@@ -112,7 +116,7 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
     const depth = random.between(1, depthMax())
     const length = Math.max(1, depth + random.between(-2, 2))
     main.tip = branchOff(depth, length)
-    world.trace.line('chain', `reorganisation of ${depth} blocks onto ${length}: ${describe(main.tip)}`)
+    world.trace.line('chain', `reorg replaces ${depth} blocks with ${length}: ${describe(main.tip)}`)
   }
   const splitUp = (): void => {
     const clients = new Set<number>()
@@ -120,13 +124,16 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
     const depth = random.between(0, Math.min(2, depthMax()))
     other = { tip: main.tip, clients, slotsLeft: random.between(1, SPLIT_SLOTS_MAX) }
     if (depth > 0) other.tip = branchOff(depth, random.between(1, depth))
-    world.trace.line('chain', `clients ${[...clients].join(', ')} see another branch: ${describe(other.tip)}`)
+    world.trace.line(
+      'chain',
+      `clients ${[...clients].join(', ')} follow another branch: ${describe(other.tip)}`,
+    )
   }
   const unite = (): void => {
     if (other !== undefined && (other.tip.number > main.tip.number || random.chance(0.4)))
       main.tip = other.tip
     other = undefined
-    world.trace.line('chain', `all see one branch: ${describe(main.tip)}`)
+    world.trace.line('chain', `all clients follow one branch: ${describe(main.tip)}`)
   }
   const finalise = (): void => {
     const lowest = other === undefined ? main.tip : common(main.tip, other.tip)
@@ -142,7 +149,7 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
       if (--other.slotsLeft < 0) return unite()
       grow(main)
       if (random.chance(0.7)) grow(other)
-      // Both branches have the same blocks, so there is only one.
+      // Both branches drew the same blocks, so the split is over.
       if (other.tip === main.tip) other = undefined
       return
     }
@@ -153,11 +160,11 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
   }
   const slot = (): void => {
     if (mode === 'stopped') return
-    if (mode === 'wild') wildSlot()
+    if (mode === 'unstable') wildSlot()
     else grow(main)
     if (random.chance(options.finalize) || isFinalLate()) finalise()
     const candidate = ancestor(main.tip, random.between(0, Math.min(3, main.tip.number - finalized.number)))
-    // A client's safe block only goes down when its branch is reorganised.
+    // A client's safe block decreases only when its branch is reorged.
     if (candidate.number > safe.number || ancestorAt(main.tip, safe.number) !== safe) safe = candidate
     calledSafe.add(safe)
     world.trace.line(
@@ -199,22 +206,24 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
   }
 }
 
-/** The ancestor `depth` blocks below `block`. */
+/** Returns the ancestor `depth` blocks below `block`. */
 export function ancestor(block: BuiltBlock, depth: number): BuiltBlock {
   let at = block
   for (let i = 0; i < depth; i++) {
-    assert(at.parent !== undefined, 'nothing is below the first block')
+    assert(at.parent !== undefined, 'depth must not reach below the genesis block')
     at = at.parent
   }
   return at
 }
 
-/** The block with this number on the branch; undefined above its tip. */
+/**
+ * Returns the block with this number on the chain that ends in `block`, or undefined if it is out of range.
+ */
 export function ancestorAt(block: BuiltBlock, number: number): BuiltBlock | undefined {
   return number > block.number || number < 0 ? undefined : ancestor(block, block.number - number)
 }
 
-/** The last block that both branches share. */
+/** Returns the most recent common ancestor of two blocks. */
 export function common(a: BuiltBlock, b: BuiltBlock): BuiltBlock {
   let [high, low] = a.number > b.number ? [a, b] : [b, a]
   high = ancestor(high, high.number - low.number)

@@ -1,6 +1,6 @@
 /**
- * The genesis of every simulation: all rules up to Cancun from the first block on, some funded accounts, and
- * one small contract.
+ * Genesis of the simulated chain: all forks up to Cancun active from block 0, a few funded accounts, and one
+ * small storage contract.
  */
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
@@ -12,7 +12,8 @@ export const CHAIN_ID = 1_337n
 export const FUNDS_WEI = 10n ** 24n
 export const SENDERS = 6
 /**
- * Takes a slot number and a value. Stores the value in the slot, and logs it with the slot number as topic.
+ * Code of the test contract. It takes a slot number and a value, stores the value in that slot, and logs it
+ * with the slot number as the topic.
  */
 export const NOTEBOOK_CODE = code(
   '32 CALLDATALOAD 0 CALLDATALOAD SSTORE 32 CALLDATALOAD 0 MSTORE 0 CALLDATALOAD 32 0 LOG1 STOP',
@@ -25,7 +26,7 @@ const FORKS = [
   'berlinBlock', 'londonBlock', 'terminalTotalDifficulty', 'shanghaiTime', 'cancunTime',
 ] // biome-ignore format: one table
 
-/** `config` of the genesis, as geth's nodes tell it. */
+/** The chain config, in the format that geth returns from admin_nodeInfo. */
 export const CONFIG = {
   chainId: Number(CHAIN_ID),
   ...Object.fromEntries(FORKS.map((key) => [key, 0])),

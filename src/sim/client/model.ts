@@ -1,6 +1,7 @@
 /**
- * The expected state after a block: balances, nonces and the contract's slots. It is computed by plain
- * arithmetic from the transactions, without any production code. Only the gas used comes from the receipts.
+ * Reference model of the state after a block: balances, nonces and the test contract's storage. It is
+ * computed from the transactions with plain arithmetic and no production code. Only the gas used comes from
+ * the receipts.
  */
 import { toHex } from '#lib/bytes.ts'
 import { FUNDS_WEI, sender, SENDERS } from './genesis.ts'
@@ -8,11 +9,11 @@ import { FUNDS_WEI, sender, SENDERS } from './genesis.ts'
 export interface Model {
   readonly balances: ReadonlyMap<string, bigint>
   readonly nonces: ReadonlyMap<string, number>
-  /** Slots of the contract: number → value. */
+  /** Storage of the test contract, by slot number. */
   readonly slots: ReadonlyMap<number, bigint>
 }
 
-/** The effect that one transaction should have. */
+/** The intended effect of one transaction: a transfer, or a storage write (`note`). */
 export type Wish =
   | { readonly kind: 'transfer'; readonly from: Uint8Array; readonly to: Uint8Array; readonly wei: bigint }
   | { readonly kind: 'note'; readonly from: Uint8Array; readonly slot: number; readonly value: bigint }

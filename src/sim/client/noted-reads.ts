@@ -1,7 +1,8 @@
+/** Tracks which accounts a block's execution reads, so that the simulated client can build its witness. */
 import type { StateView } from '#chain/state-view.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 
-/** A view that notes the accounts that are read through it. */
+/** Wraps `state` in a view that records the address of every account read through it. */
 export function noteReads(state: Required<StateView>): {
   readonly view: StateView
   readonly reads: ReadonlySet<Hex>

@@ -1,11 +1,18 @@
-/** The result of eth_getProof at a block, as JSON text with the fields that Drover and simulated users read. */
+/**
+ * eth_getProof for the simulated execution client, limited to the fields that Drover and the simulated users
+ * read.
+ */
 import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import { notebook } from './genesis.ts'
 import { wayTo } from './state-tries.ts'
 
-/** @param slots 32 bytes in hex each */
+/**
+ * Returns the eth_getProof result at a block as JSON text.
+ *
+ * @param slots storage keys, each 32 bytes in hex
+ */
 export function proofText(address: string, slots: readonly string[], { tries }: BuiltBlock): string {
   const { accounts, storage, storageRoot } = tries()
   const who = fromHex(address)

@@ -1,6 +1,7 @@
 /**
- * A client's answers about states: accounts, proofs and witnesses. As geth on default flags, a client may keep only
- * the states of its newest blocks, and then refuses older ones in geth's words.
+ * State methods of the simulated execution client: accounts, storage, proofs and witnesses. Like geth with
+ * default flags, a client may retain the state of recent blocks only, and then rejects requests for older
+ * state with geth's error messages.
  */
 import { bigintTo, fromHex, equalBytes, toHex } from '#lib/bytes.ts'
 import type { BuiltBlock } from './block-builder.ts'
@@ -9,21 +10,21 @@ import { notebook, NOTEBOOK_CODE } from './genesis.ts'
 import { proofText } from './proof.ts'
 import { witnessText } from './witness.ts'
 
-/** A result as JSON text, or the client's refusal. */
+/** A result as JSON text, or the message of a JSON-RPC error. */
 export type Outcome = string | { readonly refused: string }
 
 export const NOT_FOUND: Outcome = { refused: 'header not found' }
 
-/** How many blocks below its head a client knows states. geth says 128. */
+/** Number of blocks below its head for which a client retains state. geth retains 128. */
 export const KEPT_STATES = 8
 
 export interface States {
   readonly view: ClientView
-  /** Infinity for a client that forgets nothing. */
+  /** Infinity for an archive node. */
   readonly keptStates: number
 }
 
-/** Undefined for a method that is not about a state. */
+/** Handles a JSON-RPC method that reads state. Returns undefined for any other method. */
 export function stateAnswer(
   method: string,
   params: readonly unknown[],
@@ -72,12 +73,14 @@ function isKept({ number }: BuiltBlock, { view, keptStates }: States): boolean {
   return number + keptStates >= view.head.number
 }
 
-/** geth names one block less than it has. */
+/**
+ * Returns the oldest block with state, for eth_capabilities. geth reports one block fewer than it retains.
+ */
 function oldestState({ view, keptStates }: States): number {
   return Math.max(0, view.head.number + 1 - keptStates)
 }
 
-/** Without 0x. */
+/** Returns the block's state root in hex, without the 0x prefix. */
 function rootText({ header }: BuiltBlock): string {
   return toHex(header.stateRoot).slice(2)
 }

@@ -1,7 +1,7 @@
 /**
- * The tries of a whole state with all their nodes, as a client keeps them: for the state root in a header, for
- * eth_getProof and for witnesses. They are built from the model, so production code computes no root of its own
- * here.
+ * Builds the full account and storage tries of a state, as an execution client stores them. They provide the
+ * state root for headers, and the nodes for eth_getProof and witnesses. They are built from the reference
+ * model, so no expected root is computed by production code.
  */
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
@@ -17,7 +17,7 @@ import { type Model, slotOf } from './model.ts'
 export interface StateTries {
   readonly root: Uint8Array
   readonly accounts: readonly PlacedNode[]
-  /** Of the contract. No other account has a storage. */
+  /** Storage trie of the test contract. No other account has storage. */
   readonly storage: readonly PlacedNode[]
   readonly storageRoot: Uint8Array
 }
@@ -45,7 +45,10 @@ export function triesOf({ balances, nonces, slots }: Model): StateTries {
   return { root: rootIn(accounts), accounts, storage, storageRoot }
 }
 
-/** The nodes that lead to a key, or show that it is absent, from the root down. */
+/**
+ * Returns the Merkle proof for a key: the nodes, from the root down, that lead to it or show that it is
+ * absent.
+ */
 export function wayTo(key: Uint8Array, nodes: readonly PlacedNode[]): Uint8Array[] {
   const nibbles = nibblesOf(hashed(key))
   return nodes
@@ -59,7 +62,7 @@ function rootIn(nodes: readonly PlacedNode[]): Uint8Array {
   return top === undefined ? EMPTY_ROOT : keccak256(top.rlp)
 }
 
-/** The few keys of the simulated state are hashed once each. */
+/** Cache of key hashes. The simulated state has few keys, so each is hashed only once. */
 const hashes = new Map<Hex, Uint8Array>()
 const HASHES_MAX = 1_000
 

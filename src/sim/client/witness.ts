@@ -1,12 +1,12 @@
-/** Witnesses as geth gives them: the part of the state before a block that its execution reads. */
+/** Execution witnesses in geth's format: the part of a block's pre-state that its execution reads. */
 import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import { notebook, NOTEBOOK_CODE } from './genesis.ts'
 import { wayTo } from './state-tries.ts'
 
 /**
- * The result of debug_executionWitness as JSON text. A storage comes whole: its removed slots need the nodes beside
- * them. No account is ever removed here.
+ * Returns the debug_executionWitness result as JSON text. The contract's storage trie is included in full,
+ * because deleting a slot needs its sibling nodes. Accounts are never deleted in the simulation.
  */
 export function witnessText({ parent, reads }: BuiltBlock & { readonly parent: BuiltBlock }): string {
   const { accounts, storage } = parent.tries()

@@ -1,8 +1,8 @@
-/** Who listens where. */
+/** Network addresses of the processes in the simulated cluster. */
 export const FEED = 'feed:8650'
 export const GATEWAY_PORT = 8545
 export const OPERATOR_PORT = 8640
-/** Of all processes: their addresses are not on loopback. */
+/** The cluster secret. Every process needs it, because the addresses are not loopback addresses. */
 export const SECRET = 'secret of the simulated cluster'
 
 export function linkAddress(replica: string): string {

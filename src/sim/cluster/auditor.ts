@@ -1,4 +1,7 @@
-/** Reads the feed from its first record on, anew after each loss of the connection, and shows every record to the watch. */
+/**
+ * Auditor process: tails the feed from position 0 and passes every record to the feed monitor. After a lost
+ * connection it starts again from position 0.
+ */
 import { faultCode } from '#lib/fault.ts'
 import type { Network } from '#sim/net/network.ts'
 import { feedDoor } from '#sim/net/feed-door.ts'

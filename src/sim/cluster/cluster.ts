@@ -1,4 +1,7 @@
-/** One cluster: execution clients, masters, feed host, replicas and gateways, each a process of the world. */
+/**
+ * Assembles a simulated cluster: execution clients, masters, a feed host, replicas and gateways, each running
+ * as a simulated process.
+ */
 import type { Gateway } from '#gateway/gateway.ts'
 import type { BlockBuilder } from '#sim/client/block-builder.ts'
 import { createSimClient, type SimClient } from '#sim/client/client.ts'
@@ -24,21 +27,24 @@ import type { Lying } from '#sim/fault/liar.ts'
 export interface Cluster {
   readonly feed: SimProcess
   readonly gateways: readonly SimProcess[]
-  /** Only several gateways use it. */
+  /** The control store. Used only if there are several gateways. */
   readonly store: SimStore
   readonly masters: readonly Machine[]
   readonly replicas: readonly Replica[]
   readonly clients: readonly { readonly process: SimProcess; readonly client: SimClient }[]
-  /** All but the auditor. */
+  /** All processes except the auditor. */
   readonly processes: readonly SimProcess[]
   readonly feedDisk: SimDisk
   readonly watch: FeedWatch
-  /** Answer threads of each replica. */
+  /** Number of RPC threads per replica. */
   readonly streams: number
   readonly horizonBlocks: number
   readonly isAttached: boolean
   readonly lying: Lying | undefined
-  /** The life that runs now; by default of the first gateway. */
+  /**
+   * Returns the running instance of the gateway at `index` (by default the first), or undefined if it is
+   * down.
+   */
   runningGateway(place?: number): Gateway | undefined
   start(): void
 }
@@ -48,12 +54,12 @@ export interface Machine {
   readonly process: SimProcess
   readonly disk: StoreDisk
   readonly faults: StoreFaults
-  /** Its store keeps a state trie. */
+  /** True if the store maintains a state trie. */
   readonly trie: boolean
 }
 
 export interface Replica extends Machine {
-  /** State from before the feed, where it did not begin at the genesis. */
+  /** Base store for state fetched on demand. Used only if the feed did not start at genesis. */
   readonly base: StoreDisk
   readonly wrongness: Wrongness
 }
@@ -68,7 +74,7 @@ export interface ClusterOptions {
   readonly streams: number
   readonly partBytesMax: number
   readonly horizonBlocks: number
-  /** The feed begins at a block of living clients, and no process has the genesis. */
+  /** True if the feed starts at a block of already running nodes, and no process has the genesis. */
   readonly isAttached: boolean
 }
 

@@ -1,6 +1,6 @@
 /**
- * State from before the feed in a replica whose feed began at a living client's block. The main thread fetches what the
- * other threads have missed, and is the only writer of the base.
+ * On-demand state fetching for a simulated replica on an attached feed. The main thread fetches the keys that
+ * the other threads report as missing, and is the only writer of the base store.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
@@ -32,17 +32,20 @@ export interface ColdStateParts {
 
 export interface ColdState {
   readonly base: BaseReads
-  /** For one thread. */
+  /** Connects one thread, and returns the function through which it reports missing keys. */
   connect(): (cold: ColdKeys) => void
 }
 
 const OTHER_FIRST = `0x${'0f'.repeat(32)}` as BlockHash
-/** Its rows are not synced, so a crash of the machine takes them all. */
+/**
+ * Probability that a restart empties the base store. Its rows are not fsynced, so a machine crash loses them
+ * all.
+ */
 const LOST_CHANCE = 0.3
 const CHUNK_BYTES = 4_096
 const CHUNKS_MAX = 4
 
-/** What a replica kept for an earlier feed, which began at another block. */
+/** Fills a base store with stale rows, as left behind by an earlier feed with a different start block. */
 export function keepForOtherFeed({ kv }: StoreDisk): void {
   const account = new Uint8Array(ACCOUNT_BYTES).fill(1)
   const accounts = Array.from({ length: SENDERS }, (_, i) => ({

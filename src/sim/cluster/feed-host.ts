@@ -1,4 +1,4 @@
-/** The production feed host over a simulated disk. */
+/** Runs the production feed host on a simulated disk and network. */
 import { startFeedHost } from '#feed/server/host.ts'
 import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import type { Network } from '#sim/net/network.ts'
@@ -11,7 +11,7 @@ import type { Program } from '#sim/world/life.ts'
 import { FEED } from './addresses.ts'
 import type { FeedWatch } from './feed-watch.ts'
 
-/** Small, so that a run sees several. */
+/** Small enough that a run creates several segments. */
 const SEGMENT_BYTES_MAX = 16 * 1024
 
 export interface FeedHostParts {

@@ -1,6 +1,7 @@
 /**
- * Remembers each position that the feed acknowledged to a master, and each record that it gave to the
- * auditor. A position always holds the same record (P5). A record becomes readable when it is synced (P3).
+ * Feed monitor: records every position that the feed acknowledges to a master and every record that it
+ * delivers to the auditor. It checks that the record at a position never changes (P5), and tracks when each
+ * record is fsynced and so becomes readable (for P3).
  */
 import { equalBytes } from '#lib/bytes.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
@@ -8,14 +9,14 @@ import type { Life } from '#sim/world/life.ts'
 import { ASLEEP_MS } from '#feed/fork-choice/publishing.ts'
 import type { World } from '#sim/world/world.ts'
 
-/** A pause that a master sees, however slow its clock is. */
+/** A master detects any pause longer than this, however slow its clock runs. */
 const ASLEEP_MS_MAX = 1.2 * ASLEEP_MS
 
 /** An append that a master attempted, whether or not it was written. */
 export interface Said {
   readonly master: string
   readonly records: readonly Uint8Array[]
-  /** The master knew all records below this position by then: it had read them, or was required to. */
+  /** The master had read, or was required to have read, all records below this position at the time. */
   readonly knownNext: number
 }
 
@@ -24,15 +25,15 @@ export interface FeedWatch {
   watch(log: RecordLog, life: Life): RecordLog
   said(): readonly Said[]
   seen(record: LogRecord): void
-  /** Records from the first on, as far as the auditor has read without a gap. */
+  /** Returns the records that the auditor has read without a gap, starting at position 0. */
   records(): readonly LogRecord[]
-  /** One past the highest position that was promised. */
+  /** Returns one past the highest position that was acknowledged or delivered. */
   promisedNext(): number
-  /** The auditor has read all that was promised. */
+  /** Reports whether the auditor has read every acknowledged record. */
   hasHeardAll(): boolean
-  /** The host has synced everything below `next`. */
+  /** Records that the feed host has fsynced all positions below `next`. */
   synced(next: number): void
-  /** When the record at this position became readable. */
+  /** Returns the simulated time at which the record at this position became readable. */
   readableMs(position: number): number | undefined
 }
 
@@ -49,11 +50,11 @@ export function createFeedWatch(world: World): FeedWatch {
       first.set(position, bytes.slice())
       promisedNext = Math.max(promisedNext, position + 1)
     } else if (!equalBytes(known, bytes))
-      world.violate('P5', `position ${position} of the feed was one record and is now another`)
+      world.violate('P5', `the record at feed position ${position} changed`)
   }
   return {
     watch(log, life) {
-      // A client that has just opened a log, or was paused, checks it before it answers.
+      // A master that has just opened the log, or was paused, must catch up on it before publishing.
       let knownNext = syncedMs.length
       const know = (next: number): void => void (knownNext = Math.max(knownNext, next))
       return {
@@ -61,7 +62,7 @@ export function createFeedWatch(world: World): FeedWatch {
         async *tail(from, signal) {
           for await (const records of log.tail(from, signal)) {
             yield records
-            know((records.at(-1)?.position ?? -1) + 1) // taken, as the next are asked for
+            know((records.at(-1)?.position ?? -1) + 1) // the consumer has processed these, since it requests more
           }
         },
         bounds: () => log.bounds(),

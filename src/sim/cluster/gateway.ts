@@ -1,4 +1,4 @@
-/** The production gateway behind a simulated HTTP server. */
+/** Runs the production gateway behind a simulated HTTP server. */
 import { createDirectory } from '#link/directory.ts'
 import { openScope } from '#lib/scope.ts'
 import { type Gateway, startGateway } from '#gateway/gateway.ts'
@@ -15,12 +15,12 @@ export interface GatewayParts {
   readonly replicas: readonly string[]
   readonly masters: readonly string[]
   readonly network: Network
-  /** Undefined for a gateway that is alone. */
+  /** The control store, or undefined for a standalone gateway. */
   readonly store: SimStore | undefined
   readonly started: (gateway: Gateway) => void
 }
 
-/** Small, so that users meet them. */
+/** Small enough that the simulated users reach these limits. */
 export const IN_FLIGHT_MAX = 6
 export const QUEUED_MAX = 4
 const CLIENT_REQUESTS_MAX = 64

@@ -1,4 +1,7 @@
-/** A production master with both halves on one queue. The simulation may stand between the follower and its source. */
+/**
+ * Wires a production master's follower and executor together on a single event loop. For a dishonest master
+ * it wraps the follower's frame source, so that it publishes forged frames.
+ */
 import { createFollower, type Follower } from '#master/follower.ts'
 import type { BriefCalls } from '#master/client/brief-calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -14,12 +17,19 @@ import { executeSource } from '#master/source/execute.ts'
 import { livingSource } from '#master/source/living.ts'
 import { lyingSource } from '#sim/fault/liar.ts'
 
-/** The simulated client has witnesses, so no master asks for access lists. */
+/** The simulated client serves witnesses, so masters never request access lists. */
 const NO_LISTS: BriefCalls = { ask: async () => [] }
 
-/** `heavy` is the second connection to the client, for witnesses. */
+/**
+ * Dependencies of a stateless master. `heavy` is the second connection to the execution client, used for
+ * witnesses.
+ */
 type WithoutStore = StatelessExecutorCollaborators & { readonly heavy: ExecutionClient }
 
+/**
+ * Creates a follower whose executor runs on the same thread. The executor is stateful if a store is passed,
+ * and stateless otherwise. If `forgeFrom` is set, frames are forged from that block number on.
+ */
 export function joinHalves(
   { liesFrom, ...options }: FollowerOptions & { readonly liesFrom: number | undefined },
   parts: Omit<FollowerCollaborators, 'executor' | 'source'> & (ExecutorCollaborators | WithoutStore),

@@ -1,4 +1,7 @@
-/** A production master: follower, executor and link on one queue, over a store that outlives it. */
+/**
+ * Runs a production master as a simulated process: follower, executor and link server on a single event loop,
+ * with a store that survives restarts.
+ */
 import type { Genesis } from '#chain/fork/genesis.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
@@ -29,21 +32,21 @@ export interface MasterParts {
   readonly clientUrl: string
   readonly clientId: string
   readonly agree: number | undefined
-  /** Number of its first wrong block; undefined for an honest master. */
+  /** Number of the first block to forge, or undefined for an honest master. */
   readonly liesFrom: number | undefined
-  /** Keeps a state trie. */
+  /** True if the store maintains a state trie. */
   readonly trie: boolean
   readonly heartbeatMs: number
   readonly partBytesMax: number
-  /** Undefined for a master without a store, whose feed begins at a block of its client. */
+  /** Undefined for a stateless master, whose feed starts at a block of its execution client. */
   readonly genesis: Genesis | undefined
   readonly network: Network
   readonly disk: StoreDisk
   readonly faults: StoreFaults
-  /** Where what it has read of the feed is kept. */
+  /** Data directory, where the master persists what it has read from the feed. */
   readonly folder: SimDisk
   readonly random: Prng
-  /** Sees what the master appends and is told. */
+  /** Wraps the feed's log, so that the feed monitor sees the master's appends and their acknowledgements. */
   readonly watch: (log: RecordLog, life: Life) => RecordLog
 }
 

@@ -1,4 +1,7 @@
-/** A production replica: applier and answer threads, with message ports between them, over a store that outlives it. */
+/**
+ * Runs a production replica as a simulated process: the applier and the RPC threads, connected by message
+ * ports, with a store that survives restarts.
+ */
 import type { Genesis } from '#chain/fork/genesis.ts'
 import type { Prng } from '#lib/prng.ts'
 import { openScope } from '#lib/scope.ts'
@@ -29,14 +32,14 @@ import { aborted } from '#lib/abort.ts'
 import { type Wrongness, wrongAtLink } from './wrong-replica.ts'
 
 export interface ReplicaParts {
-  /** Keeps a state trie. */
+  /** True if the store maintains a state trie. */
   readonly trie: boolean
-  /** Answer threads. */
+  /** Number of RPC threads. */
   readonly streams: number
   readonly horizonBlocks: number
-  /** Undefined where the feed begins at a living client's block. */
+  /** Undefined on an attached feed, which starts at a block of a running node. */
   readonly genesis: Genesis | undefined
-  /** Of state from before the feed. */
+  /** Base store for state fetched on demand. */
   readonly base: StoreDisk
   readonly masters: readonly string[]
   readonly network: Network
@@ -46,11 +49,11 @@ export interface ReplicaParts {
   readonly wrongness: Wrongness
 }
 
-/** Few enough that some switches take several transactions. */
+/** Small enough that some reorgs need several transactions. */
 const COMMIT_ROWS_MAX = 60
 const CALL_GAS_MAX = 1_000_000
 const CALL_TIME_MAX_MS = 1_000
-/** Few enough that entries are dropped. */
+/** Small enough that entries are evicted. */
 const CACHE_BYTES = 64 * 1024
 const BODY_BYTES_MAX = 64 * 1024
 const CLIENT_REQUESTS_MAX = 64

@@ -1,8 +1,10 @@
 /**
- * Makes a replica wrong from some feed position on, as another release or a damaged store would. It sits
- * between the production replica and its gateways. For each later position it reports the safe block as the
- * head, and changes the first digit of quantities in answers at that head. Earlier positions and heads that
- * are already safe are unaffected.
+ * Makes a replica return incorrect data from some feed position on, as a different release or a corrupted
+ * store would.
+ *
+ * It intercepts the link between the production replica and its gateways. For each later position it reports
+ * the safe block as the head, and alters the first digit of quantities in responses at that head. Earlier
+ * positions, and heads that are already safe, are unaffected.
  */
 import { concatBytes } from '#lib/bytes.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
@@ -10,9 +12,9 @@ import { decodeToCaller, decodeToPort, encodeToCaller } from '#link/codec/link.t
 import type { LinkHead } from '#link/codec/head.ts'
 
 export interface Wrongness {
-  /** It becomes wrong with the next head that is decided. */
+  /** Once set, corruption starts with the next head. */
   isOn: boolean
-  /** The first wrong position, once there is one. */
+  /** The first corrupted feed position, once it is known. */
   from: number | undefined
 }
 
@@ -20,7 +22,10 @@ export function createWrongness(): Wrongness {
   return { isOn: false, from: undefined }
 }
 
-/** A replica that listens on the returned transport sends wrong data to gateways while `wrongness` is on. */
+/**
+ * Wraps a transport so that a replica listening on it sends corrupted data to gateways while `corruption` is
+ * on.
+ */
 export function wrongAtLink(transport: Transport, wrongness: Wrongness): Transport {
   return {
     connect: transport.connect,
@@ -30,12 +35,12 @@ export function wrongAtLink(transport: Transport, wrongness: Wrongness): Transpo
 }
 
 function wrongConnection(connection: Connection, wrongness: Wrongness): Connection {
-  /** Requests that get a wrong answer. */
+  /** IDs of the requests whose responses will be corrupted. */
   const asked = new Set<number>()
   const isWrongAt = ({ position, head, safe }: LinkHead): boolean =>
     wrongness.from !== undefined && position >= wrongness.from && head.hash !== safe.hash
   const distort = (head: LinkHead): LinkHead => (isWrongAt(head) ? { ...head, head: head.safe } : head)
-  /** Messages of the handshake that are still to come, in and out. */
+  /** Number of handshake messages still to pass through in each direction. */
   const greeting = { in: 2, out: 2 }
   return {
     ...connection,
@@ -76,7 +81,7 @@ function wrongConnection(connection: Connection, wrongness: Wrongness): Connecti
 const QUANTITY = new TextEncoder().encode('"result":"0x')
 const [ONE, TWO] = new TextEncoder().encode('12') as unknown as [number, number]
 
-/** In place: the first digit of each quantity that is a result. */
+/** Alters, in place, the first digit of every result that is a hex quantity. */
 function changeQuantities(bytes: Uint8Array): void {
   for (let at = 0; at + QUANTITY.length < bytes.length; at++) {
     if (!QUANTITY.every((byte, i) => bytes[at + i] === byte)) continue

@@ -24,7 +24,7 @@ function onEtcd(t: TestContext) {
   return { world, life, open }
 }
 
-test('a follower of the API keys notices that etcd was restored from a backup', async (t) => {
+test('followApiKeys reloads the keys after etcd is restored from a backup', async (t) => {
   const { world, life, open } = onEtcd(t)
   const [first, restored] = [new EtcdModel(world), new EtcdModel(world)]
   const [before, after] = [open(first), open(restored)]
@@ -49,7 +49,7 @@ test('a follower of the API keys notices that etcd was restored from a backup', 
   await Promise.allSettled([following])
 })
 
-test('no API key makes the table too long to be read', async (t) => {
+test('addApiKey and changeApiKey reject a key that would make the table too large to read', async (t) => {
   const control = onEtcd(t).open()
   const long = { ...KEY, allow: Array.from({ length: 200 }, () => 'x'.repeat(300)) }
   for (let i = 0; i < 34; i++) await control.write([{ key: `keys/${i}`, value: JSON.stringify(long) }])

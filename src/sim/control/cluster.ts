@@ -1,4 +1,7 @@
-/** Production members of the control store on simulated disks and networks, the faults that they meet, and a look into them. */
+/**
+ * Simulated control store cluster: production Raft members on simulated disks and a simulated network, with
+ * fault injection and invariant checks on their internal state.
+ */
 import { type ControlClient, openControlClient } from '#control/client/client.ts'
 import type { SeatWish } from '#control/client/requests.ts'
 import type { Prng } from '#lib/prng.ts'
@@ -35,7 +38,7 @@ export class ControlCluster {
   readonly #world: World
   readonly #random: Prng
   readonly #settings: Omit<MemberSettings, 'id' | 'listen'>
-  /** The content of the store at each index. */
+  /** The store's content at each applied index, used to compare members. */
   readonly #states = new Map<number, string>()
 
   constructor(world: World, founders: number, chosen: Partial<MemberSettings> = {}) {
@@ -63,7 +66,7 @@ export class ControlCluster {
     for (let i = 0; i < founders; i++) this.addMachine()
   }
 
-  /** Starts a process with the next id. */
+  /** Starts a member process with the next free ID, and returns the spec that adds it as a voter. */
   addMachine(): SeatWish {
     const id = this.machines.length + 1
     const process = new SimProcess(`control${id}`, this.#world, async (life) => {
@@ -73,7 +76,7 @@ export class ControlCluster {
         disk: machine.disk.open(life),
         transport: createTransport(life, this.network),
         isShortOfMemory: () => false,
-        // Now and then several events share a turn.
+        // Occasionally batch several events into one turn.
         afterTurn: (work: () => void) =>
           void (life.random.chance(0.2) ? life.after(0.5, work) : Promise.resolve().then(work)),
       }
@@ -104,7 +107,10 @@ export class ControlCluster {
     )
   }
 
-  /** After each turn. */
+  /**
+   * Checks the Raft invariants, and that members have identical state at the same index. Call it after each
+   * turn.
+   */
   look(): void {
     for (const machine of this.machines) {
       if (machine.member === undefined) continue
@@ -118,7 +124,10 @@ export class ControlCluster {
       )
       const state = `${store.revision} ${store.addresses.size} ${raft.membership.voters} ${rows.join(';')}`
       if ((this.#states.get(applied) ?? state) !== state)
-        this.#world.violate('control', `${machine.process.name} has another state at ${applied}: ${state}`)
+        this.#world.violate(
+          'control',
+          `${machine.process.name} has divergent state at index ${applied}: ${state}`,
+        )
       this.#states.set(applied, state)
     }
   }
@@ -135,7 +144,7 @@ export class ControlCluster {
     )
   }
 
-  /** One fault. It ends by itself. */
+  /** Injects one random fault, which heals by itself. */
   disturb(): void {
     const [random, network] = [this.#random, this.network]
     const machine = (random.chance(0.5) ? this.leader() : undefined) ?? random.pick(this.machines)
@@ -146,7 +155,7 @@ export class ControlCluster {
     }
     const powerLoss = (all: readonly Machine[]) =>
       lasting(
-        () => all.forEach((one) => one.process.kill(`loses its power, and ${one.disk.crash()}`)),
+        () => all.forEach((one) => one.process.kill(`loses power and ${one.disk.crash()}`)),
         () => all.forEach((one) => one.process.start()),
       )
     const others = this.machines
@@ -194,7 +203,7 @@ export class ControlCluster {
     fault()
   }
 
-  /** What an operator might ask for next. */
+  /** Returns a random admin command: a leadership transfer, a snapshot or a membership change. */
   wish(): Parameters<ControlClient['steer']>[0] {
     const random = this.#random
     const id = random.between(1, this.machines.length)

@@ -7,13 +7,13 @@ import { stage } from './testing/stage.ts'
 
 const PATIENCE = { timeoutMs: 60_000, attemptMs: 200 }
 
-test('simulated members behind the Control port', (t) => {
+test('the client of simulated Raft members satisfies the Control contract', (t) => {
   const { world, life } = stage(t)
   const cluster = new ControlCluster(world, 3, { snapshotAfterBytes: 4_000 })
   return controlContract(t, () => cluster.client(life, PATIENCE))
 })
 
-test('the model of etcd behind the Control port', (t) => {
+test('the client of the etcd model satisfies the Control contract', (t) => {
   const { world, life } = stage(t)
   const gateway = new EtcdModel(world)
   return controlContract(t, () =>

@@ -1,6 +1,7 @@
 /**
- * An etcd for the simulation: the part of its JSON API that Drover calls, on one map. It loses requests and
- * answers, delivers requests after their caller has left, and serves old states. The contract test holds it to the real one.
+ * In-memory model of etcd: the subset of its JSON API that Drover calls, backed by a single map. It drops
+ * requests and responses, executes requests after the caller has timed out, and serves stale reads. The
+ * contract test keeps it consistent with real etcd.
  */
 import { type EtcdAnswer, type EtcdPair, NOT_FOUND, UNAVAILABLE } from '#control/etcd/api.ts'
 import { Fault } from '#lib/fault.ts'
@@ -35,7 +36,7 @@ const TTL_SECONDS_MIN = 2
 const LOOK_MS = 100
 
 export class EtcdModel implements EtcdGateway {
-  /** The chance of each kind of mishap. */
+  /** Probability of each kind of injected fault. */
   trouble = 0
   readonly #world: World
   readonly #random: Prng
@@ -145,7 +146,7 @@ export class EtcdModel implements EtcdGateway {
 
   #wait(delayMs: number, signal: AbortSignal): Promise<void> {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const leave = (): void => reject(new Fault('net/unreachable', 'no answer in time'))
+    const leave = (): void => reject(new Fault('net/unreachable', 'request timed out'))
     if (signal.aborted) leave()
     signal.addEventListener('abort', leave)
     this.#world.scheduler.after(delayMs, undefined, resolve)

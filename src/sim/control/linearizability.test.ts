@@ -13,7 +13,7 @@ function hasOrderByTrying(rest: readonly Operation[], value: string): boolean {
   )
 }
 
-test('the search agrees with trying every order', () => {
+test('checkHistory agrees with a brute-force search over all orders', () => {
   const value = fc.constantFrom(undefined, undefined, '', 'a', 'b')
   const operation = fc.tuple(fc.nat(12), fc.option(fc.nat(5)), value, value).map(
     ([calledAt, takes, needed, made]): Operation => ({

@@ -1,32 +1,34 @@
 /**
- * Decides whether a history of operations on keys is linearizable (Herlihy and Wing, 1990). It searches an order
- * depth first (Wing and Gong, 1993) and never visits a set of placed operations with one value twice (Lowe, 2017).
- * Keys are independent. Their searches take turns, so that a hard key does not hide a plain violation of another.
+ * Linearizability checker for histories of key-value operations (Herlihy and Wing, 1990).
+ *
+ * It searches depth first for a valid order (Wing and Gong, 1993), and never revisits the same set of
+ * linearized operations with the same value (Lowe, 2017). Keys are independent. Their searches are
+ * interleaved, so that one expensive key cannot hide an obvious violation on another.
  */
 
-/** Every key begins with the value ''. */
+/** One operation in a history. Every key starts with the value ''. */
 export interface Operation {
   readonly key: string
   readonly calledAt: number
-  /** Undefined without an answer: the operation may take effect at any later time, or never. */
+  /** Undefined if no response arrived: the operation may take effect at any later time, or never. */
   readonly returnedAt: number | undefined
-  /** Whether the answer fits this value. Absent: it fits all. */
+  /** Reports whether the response is consistent with this current value. If absent, any value is. */
   readonly needs?: (value: string) => boolean
-  /** The value afterwards. Absent: the operation only reads. */
+  /** Returns the value after the operation. Absent for reads. */
   readonly makes?: (value: string) => string
 }
 
 export type Linearizability<O> =
   | { readonly kind: 'linearizable' }
-  /** No order explains all operations up to the return of `stuck`. */
+  /** No order is consistent with all operations up to the return of `stuck`. */
   | { readonly kind: 'violated'; readonly stuck: O }
-  /** The search has reached its limit. */
+  /** The search reached its step limit. */
   | { readonly kind: 'undecided' }
 
 const STEPS_MAX = 10_000_000
 const TURN_STEPS = 1_000
 
-/** Operations whose times touch count as concurrent. */
+/** Checks whether a history is linearizable. Operations whose intervals touch count as concurrent. */
 export function checkHistory<O extends Operation>(history: readonly O[]): Linearizability<O> {
   const searches = new Set([...Map.groupBy(history, ({ key }) => key).values()].map(search))
   for (let steps = 0; searches.size > 0; steps += searches.size * TURN_STEPS) {
@@ -40,14 +42,17 @@ export function checkHistory<O extends Operation>(history: readonly O[]): Linear
   return { kind: 'linearizable' }
 }
 
-/** All operations below `called` are placed, except those in `open`. */
+/** A search state: all operations with an index below `called` are linearized, except those in `open`. */
 interface Position {
   readonly called: number
   readonly open: readonly number[]
   readonly value: string
 }
 
-/** Returns undefined if there is an order. */
+/**
+ * Searches the history of one key, yielding periodically. Returns undefined if a valid order exists, and
+ * otherwise the operation at which the search got stuck.
+ */
 function* search<O extends Operation>(ofKey: readonly O[]): Generator<undefined, O | undefined> {
   const operations = ofKey.toSorted((a, b) => a.calledAt - b.calledAt)
   const at = (i: number): O => operations[i] as O
@@ -60,7 +65,7 @@ function* search<O extends Operation>(ofKey: readonly O[]): Generator<undefined,
     const { value } = position
     const open = [...position.open]
     let { called } = position
-    // An operation may come next if it was called before any unplaced one returned.
+    // An operation may come next if it was called before any remaining operation returned.
     let deadline = Math.min(Number.MAX_VALUE, ...open.map(endOf))
     for (; called < operations.length && at(called).calledAt <= deadline; called++) {
       open.push(called)
@@ -73,7 +78,7 @@ function* search<O extends Operation>(ofKey: readonly O[]): Generator<undefined,
     if (furthest === undefined || deadline > endOf(furthest))
       furthest = open.find((i) => endOf(i) === deadline)
     const fitting = open.filter((i) => at(i).needs?.(value) ?? true)
-    // A read that fits now changes nothing for the others, so no other choice can be better.
+    // A read that is valid now does not affect the other operations, so no other choice can be better.
     const read = fitting.find((i) => at(i).makes === undefined)
     for (const i of read === undefined ? fitting.sort((a, b) => endOf(b) - endOf(a)) : [read])
       stack.push({ called, open: open.filter((other) => other !== i), value: at(i).makes?.(value) ?? value })

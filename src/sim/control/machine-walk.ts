@@ -1,6 +1,7 @@
 /**
- * A random walk of five bare machines. It is far rougher than any network: each message may come late, twice or
- * never, and a write may be under way for many terms. Steps are cheap, so rare orders do occur.
+ * Random walk over five bare Raft state machines, without processes or I/O. It is far more hostile than a
+ * real network: any message may be delayed, duplicated or dropped, and a disk write may stay pending for many
+ * terms. Steps are cheap, so rare interleavings do occur.
  */
 import type { Prng } from '#lib/prng.ts'
 import { type Effects, takeEffects } from '#control/raft/effects.ts'
@@ -24,7 +25,7 @@ interface Node {
   raft: Raft
   disk: Stored
   writes: Effects[]
-  /** Nothing passes between the sides 1 and -1. A member at 0 reaches both. */
+  /** Partition side. No message passes between sides 1 and -1; a member on side 0 reaches both. */
   side: number
   isDiskSlow: boolean
   pausedUntilMs: number
@@ -38,7 +39,7 @@ export class MachineWalk {
   readonly #chances: Record<Mishap, number>
   readonly #flying: Message[] = []
   readonly #delayed: Message[] = []
-  /** The highest commit at the call of each read, by its id. */
+  /** The highest commit index at the time each read was issued, by read ID. */
   readonly #reads: number[] = []
   readonly #votes = new Map<number, number>()
   #nowMs = 0
@@ -69,7 +70,7 @@ export class MachineWalk {
       heartbeatTicks: 1,
       entryBytesMax: random.pick([1, 100]),
     }
-    // Without these guards elections are more frequent.
+    // Disabling these safeguards makes elections more frequent.
     const manners = random.pick<Partial<RaftOptions>>([
       {},
       {},
@@ -107,7 +108,8 @@ export class MachineWalk {
     }
     this.#isRough = false
     for (const node of this.#nodes) Object.assign(node, { side: 0, isDiskSlow: false })
-    // Without pre-vote a removed member can prevent elections for ever (thesis §4.2.3). Production always has it.
+    // Without PreVote a removed member can prevent elections forever (thesis §4.2.3). Production always
+    // enables it.
     for (const { raft } of this.#nodes) Object.assign(raft.options, { hasPreVote: true })
     const { commit } = this.checker
     for (let i = 0; i < CALM_TICKS_MAX && this.#world.violation() === undefined; i++) {
@@ -128,7 +130,7 @@ export class MachineWalk {
       log.idAt(log.lastIndex),
       membership,
     ])
-    this.#world.violate('live', `the machines do not recover: ${JSON.stringify(states)}`)
+    this.#world.violate('live', `the Raft members did not recover: ${JSON.stringify(states)}`)
   }
 
   #disturb(): void {
@@ -137,7 +139,7 @@ export class MachineWalk {
     if (this.#happens('slow')) for (const node of this.#nodes) node.isDiskSlow = random.chance(0.25)
     if (this.#happens('snapshot')) this.#snapshot(random.pick(this.#nodes))
     if (this.#happens('pause')) random.pick(this.#nodes).pausedUntilMs = this.#nowMs + random.between(1, 25)
-    // A member that wakes up finds a read before it finds any news.
+    // A member that resumes from a pause receives a read before any other message.
     for (const node of this.#nodes)
       if (node.pausedUntilMs > this.#nowMs ? node.pausedUntilMs === this.#nowMs + 1 : random.chance(0.06))
         this.#step(node, { kind: 'read', id: this.#reads.push(this.checker.commit) - 1 })
@@ -209,7 +211,7 @@ export class MachineWalk {
     if (effects.hardState || effects.receipt || effects.afterSync.length > 0) node.writes.push(effects)
     for (const { id, index } of effects.reads)
       if (index < (this.#reads[id] ?? 0))
-        this.#world.violate('control', `a read at ${index} misses the commit of ${this.#reads[id]}`)
+        this.#world.violate('control', `a read at index ${index} misses committed index ${this.#reads[id]}`)
     if (effects.apply.length > 0) this.#step(node, { kind: 'applied', index: raft.log.applying })
   }
 
@@ -219,7 +221,7 @@ export class MachineWalk {
       if (body.kind === 'voteReply' && body.isGranted) {
         const ballot = term * IDS.length + from
         if ((this.#votes.get(ballot) ?? to) !== to)
-          this.#world.violate('control', `${from} votes twice in term ${term}`)
+          this.#world.violate('control', `member ${from} voted twice in term ${term}`)
         this.#votes.set(ballot, to)
       }
       if (to === from) this.#step(node, { kind: 'received', message })
@@ -260,7 +262,7 @@ export class MachineWalk {
     this.#step(node, { kind: 'snapshotted', mark, dropUpTo: mark.index - this.#random.between(0, 2) })
   }
 
-  /** If all lost their power now, no member without the entry could be elected. */
+  /** Checks that if every member lost power now, no member without the entry could be elected. */
   #checkSafe(entry: EntryId, { voters, outgoing }: Membership): void {
     const lastOf = ({ disk }: Node): EntryId => disk.entries.at(-1) ?? disk.snapshot
     for (const node of this.#nodes) {
@@ -277,7 +279,7 @@ export class MachineWalk {
       if (wouldWin(voters) || wouldWin(outgoing))
         this.#world.violate(
           'control',
-          `${node.raft.options.id} could lead without the committed entry ${entry.index}`,
+          `member ${node.raft.options.id} could be elected without committed entry ${entry.index}`,
         )
     }
   }

@@ -1,4 +1,7 @@
-/** Looks into machines and holds them to the guarantees of Raft (paper, figure 3) and of its leases. */
+/**
+ * Inspects Raft state machines and checks the safety properties of Raft (paper, figure 3) and of its leader
+ * leases.
+ */
 import type { Entry } from '#control/raft/messages.ts'
 import { leasedIndex } from '#control/raft/reads.ts'
 import type { Raft } from '#control/raft/state.ts'
@@ -10,7 +13,7 @@ export class RaftChecker {
   readonly #world: World
   readonly #leaders = new Map<number, Raft>()
   #newestTerm = 0
-  /** With the term of the member that was first seen to commit it. */
+  /** Committed entries by index, each with the term of the first member seen to commit it. */
   readonly #committed = new Map<number, { readonly entry: Entry; readonly inTerm: number }>()
   readonly #checked = new WeakMap<Raft, number>()
 
@@ -22,14 +25,18 @@ export class RaftChecker {
     return this.#leaders.size
   }
 
-  /** @param nowMs by that member's clock */
+  /**
+   * Checks one member against everything observed so far.
+   *
+   * @param nowMs the time on that member's clock
+   */
   look(raft: Raft, nowMs: number): void {
     const { log, term } = raft
     for (const entry of log.between(Math.max(log.baseIndex, this.#checked.get(raft) ?? 0), log.commit)) {
       const first = this.#committed.get(entry.index)?.entry
       if (first === undefined) this.#committed.set(entry.index, { entry, inTerm: term })
       else if (first.term !== entry.term || first.data !== entry.data)
-        this.#violate(raft, `commits another entry at ${entry.index}`)
+        this.#violate(raft, `committed a conflicting entry at index ${entry.index}`)
     }
     this.#checked.set(raft, log.commit)
     this.commit = Math.max(this.commit, log.commit)
@@ -37,7 +44,7 @@ export class RaftChecker {
     if (this.#leaders.get(term) !== raft) this.#elected(raft)
     const isOvertaken = term < this.#newestTerm || log.commit < this.commit
     if (isOvertaken && leasedIndex(raft, nowMs) !== undefined)
-      this.#violate(raft, 'holds a lease on an old state')
+      this.#violate(raft, 'holds a leader lease on stale state')
   }
 
   #elected(raft: Raft): void {
@@ -52,6 +59,6 @@ export class RaftChecker {
   }
 
   #violate({ options, term }: Raft, what: string): void {
-    this.#world.violate('control', `the member ${options.id} in term ${term} ${what}`)
+    this.#world.violate('control', `member ${options.id} in term ${term} ${what}`)
   }
 }

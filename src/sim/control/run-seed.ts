@@ -1,6 +1,7 @@
 /**
- * One seed of the control store, in up to three worlds: bare machines, whole members with their clients, and the
- * client of etcd on a model. Each has a time of faults, and must recover after it.
+ * Runs one seed of the control store simulation in up to three setups ("worlds"): bare Raft state machines,
+ * complete members with their clients, and the etcd client against a model of etcd. Each has a fault phase
+ * and must recover after it.
  */
 import { openEtcdControl } from '#control/etcd/client.ts'
 import { faultCode } from '#lib/fault.ts'
@@ -21,7 +22,10 @@ type Counts = Readonly<Record<string, number>>
 
 export const CONTROL_WORLDS = { machines: walkMachines, members: runMembers, etcd: runEtcd }
 
-/** A process that only gives its clock and its place in the network to the caller's code. */
+/**
+ * Starts an idle process and returns its incarnation, which provides the caller with a clock and a network
+ * identity.
+ */
 export function lifeIn(world: World, name: string): Life {
   const process = new SimProcess(name, world, () => new Promise(() => {}))
   process.start()
@@ -104,7 +108,9 @@ async function serveUsers(
   if (!isOver())
     world.violate(
       'live',
-      isSettled ? 'a member does not catch up' : 'the store does not serve again, or a watch stays behind',
+      isSettled
+        ? 'a member did not catch up'
+        : 'the store did not resume serving, or a watch did not catch up',
     )
   return workload.counts
 }

@@ -1,6 +1,7 @@
 /**
- * Users of a Control port, and the judge of all that they see. The same code runs in the simulation and against
- * real processes, on both engines. Each written value is new, so a value names its write.
+ * Workload generator and consistency checker for the `Control` interface. The same code runs in the
+ * simulation and against real processes, on both Raft and etcd. Every written value is unique, so a value
+ * identifies its write.
  */
 import { faultCode } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
@@ -16,16 +17,16 @@ export interface User {
 
 interface Memory {
   readonly items: Map<string, Item | undefined>
-  /** The call of this user's last finished write. None of its later reads may show an earlier state. */
+  /** Call time of this user's last completed write. None of its later reads may return an earlier state. */
   wroteAt: number
 }
 
 export interface WorkloadOptions {
   readonly keys: number
-  /** The longest pause between two operations of a user. */
+  /** Maximum pause between two operations of a user. */
   readonly pauseMs: number
   readonly leaseMs: number
-  /** One clock for all users. */
+  /** A clock shared by all users. */
   readonly nowMs: () => number
 }
 
@@ -52,7 +53,7 @@ export class Workload {
     this.#isStopped = true
   }
 
-  /** Reads of all kinds, writes, deletions, compare-and-set and batches, two at a time. */
+  /** Issues reads at every consistency level, writes, deletes, compare-and-set and batches, two at a time. */
   async use(user: User): Promise<void> {
     const { random } = user
     const memory: Memory = { items: new Map(), wroteAt: 0 }
@@ -67,14 +68,14 @@ export class Workload {
     await Promise.all([this.#repeat(user, operate), this.#repeat(user, operate)])
   }
 
-  /** Only reads. No write of its own leads this user away from a member that is cut off. */
+  /** Issues reads only, so that no write of its own redirects this user away from a partitioned member. */
   observe(user: User): Promise<void> {
     const memory: Memory = { items: new Map(), wroteAt: 0 }
     const read = user.random.pick<Read>(['lease', { staleMs: Math.round(this.#options.pauseMs / 4) }])
     return this.#repeat(user, () => this.#read(user, memory, { key: 'k/1', read }))
   }
 
-  /** Takes a lock as a coordinator does, renews it a few times, and lets it run out. */
+  /** Repeatedly acquires a lock as a coordinator does, renews it a few times, and lets it expire. */
   lock(user: User): Promise<void> {
     const { control, clock, random } = user
     const { nowMs, leaseMs } = this.#options
@@ -88,20 +89,20 @@ export class Workload {
       )
       if (kind !== 'done' || nowMs() >= sinceMs + ttlMs) return
       this.counts.locks++
-      if (nowMs() < this.#lockedUntilMs) this.#violations.push(`the lease ${id} took a lock that was held`)
+      if (nowMs() < this.#lockedUntilMs)
+        this.#violations.push(`lease ${id} acquired a lock that was still held`)
       do {
         this.#lockedUntilMs = Math.max(this.#lockedUntilMs, sinceMs + ttlMs)
         await clock.sleep(random.unit() * ttlMs * 1.3)
         const isHeld = (await control.get('lock'))?.value === id
         const earlyMs = sinceMs + ttlMs - nowMs()
-        if (!isHeld && earlyMs > 0)
-          this.#violations.push(`the lease ${id} ended at least ${earlyMs} ms early`)
+        if (!isHeld && earlyMs > 0) this.#violations.push(`lease ${id} expired at least ${earlyMs} ms early`)
         sinceMs = nowMs()
       } while (!this.#isStopped && random.chance(0.8) && (await control.renew(id)))
     })
   }
 
-  /** Goes on until `settle` has ended. */
+  /** Watches the keys, reopening the watch as needed, until `settle` completes. */
   async watch({ control }: User): Promise<void> {
     while (!this.#settled.signal.aborted) await this.#attempt(() => this.#follow(control))
   }
@@ -114,7 +115,7 @@ export class Workload {
       for await (const changes of control.watch('k/', after, this.#settled.signal)) {
         for (const change of changes) {
           if (change.revision <= watch.last)
-            this.#violations.push(`a watch gave revision ${change.revision} after ${watch.last}`)
+            this.#violations.push(`a watch delivered revision ${change.revision} after ${watch.last}`)
           watch.last = change.revision
           watch.seen.add(change.revision)
           this.#saw(change)
@@ -126,7 +127,10 @@ export class Workload {
     }
   }
 
-  /** After the users have ended: reads each key once more. Resolves when a write succeeds, the lock has run out, and all watches have caught up. */
+  /**
+   * Reads each key once more after the users have stopped. Resolves when the lock has expired, a write has
+   * succeeded, and all watches have caught up.
+   */
   async settle(user: User): Promise<void> {
     for (let isSettled = false; !isSettled; await user.clock.sleep(isSettled ? 0 : this.#options.leaseMs)) {
       await this.#attempt(async () => {
@@ -152,7 +156,7 @@ export class Workload {
       ),
     )
     const verdict = checkHistory(this.#history)
-    if (verdict.kind === 'undecided') missed.push('the history is too tangled to be checked')
+    if (verdict.kind === 'undecided') missed.push('the linearizability check reached its step limit')
     if (verdict.kind === 'violated') {
       const { text, key, calledAt, returnedAt } = verdict.stuck
       missed.push(
@@ -165,7 +169,7 @@ export class Workload {
   async #read({ control }: User, memory: Memory, { key, read }: { key: string; read: Read }): Promise<void> {
     const { nowMs } = this.#options
     const ageMs = typeof read === 'object' ? read.staleMs : read === 'any' ? Number.POSITIVE_INFINITY : 0
-    // A stale read is judged as a linearizable one that was called earlier.
+    // A stale read is checked as a linearizable read with an earlier call time.
     const calledAt = Math.max(memory.wroteAt, nowMs() - ageMs)
     const before = memory.items.get(key)
     const item = await control.get(key, read)
@@ -207,7 +211,8 @@ export class Workload {
     if (random.chance(0.5))
       return void (await control.write(['pair/a', 'pair/b'].map((key) => ({ key, value }))))
     const [a, b] = (await control.list('pair/', read)).items
-    if (a?.value !== b?.value) this.#violations.push(`a batch is torn: ${a?.value} beside ${b?.value}`)
+    if (a?.value !== b?.value)
+      this.#violations.push(`a batch is not atomic: read ${a?.value} and ${b?.value}`)
   }
 
   #saw({ value, revision }: Change): void {

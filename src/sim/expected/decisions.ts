@@ -1,7 +1,7 @@
 /**
- * A second implementation of the cluster's decisions. It applies the rules of architecture §4 to the feed's
- * records, and takes the chain from the block builder instead of from frames. It is independent of the
- * production code, so it detects any change in the production judge.
+ * Reference implementation of fork choice. It applies the rules in docs/fork-choice.md to the feed's records,
+ * but takes the chain from the block builder instead of from frames. It is independent of the production fork
+ * choice, so it detects any change in that code's behaviour.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -18,11 +18,14 @@ export interface Decided {
 }
 
 export interface Decisions {
-  /** The decision after the record at this position. */
+  /** Returns the decision after the record at this position. */
   after(position: number): Decided
-  /** Positions whose record changed something, in order. */
+  /** Positions of the records that changed the decision, in ascending order. */
   readonly changes: readonly number[]
-  /** Position of the record that first completed this block with this delta, since the last fence or rebase. */
+  /**
+   * Returns the position of the record that first completed this block's frame with this delta, since the
+   * last fence or rebase.
+   */
   wholeAt(hash: string, deltaHash: string): number | undefined
   readonly end: number
 }
@@ -30,7 +33,7 @@ export interface Decisions {
 type Find = (hash: string) => BuiltBlock | undefined
 
 /**
- * A producer is identified by its id alone: after a restart its earlier head event counts until it sends a
+ * A producer is identified by its ID alone: after a restart, its earlier head event counts until it sends a
  * newer one.
  */
 interface Producer {
@@ -41,8 +44,8 @@ interface Producer {
   beats: number[]
   lastPosition: number
   /**
-   * Progress of the frame that it is sending. A frame is complete when all its parts arrived in order, from
-   * one incarnation.
+   * Progress of the frame that the producer is sending. A frame is complete once all its parts have arrived
+   * in order from one incarnation.
    */
   parts: { readonly digest: string; readonly heard: number } | undefined
   rebase?: Rebase
@@ -50,12 +53,12 @@ interface Producer {
 
 export function decide(records: readonly LogRecord[], find: Find): Decisions {
   const first = firstOf(records, find)
-  assert(first !== undefined, 'a feed begins at a block that was built')
+  assert(first !== undefined, 'the feed must start at a simulated block')
   const judge = new Judge(find, first)
   const states: Decided[] = []
   const changes: number[] = []
   for (const { position, bytes } of records) {
-    assert(position === states.length, 'the feed is read from its first record on')
+    assert(position === states.length, 'records must be consecutive from position 0')
     const before = judge.now
     judge.take(position, decodeRecord(bytes))
     if (judge.now !== before || position === 0) changes.push(position)
@@ -69,7 +72,7 @@ export function decide(records: readonly LogRecord[], find: Find): Decisions {
   }
 }
 
-/** The block that the feed begins at. Here it is final from the beginning. */
+/** Returns the feed's start block. In the simulation it is always finalized from the outset. */
 export function firstOf([beginning]: readonly LogRecord[], find: Find): BuiltBlock | undefined {
   const body = beginning && decodeRecord(beginning.bytes).body
   return body?.kind === 'generation' ? find(body.base.hash) : undefined
@@ -79,7 +82,7 @@ class Judge {
   now: Decided
   readonly wholeAt = new Map<string, number>()
   readonly #find: Find
-  /** The newest base of the feed. */
+  /** The feed's most recent base block. */
   #first: BuiltBlock
   #whole = new Set<BuiltBlock>()
   readonly #producers = new Map<string, Producer>()
@@ -87,9 +90,9 @@ class Judge {
   #top: number
   #cluster: string | undefined
   #agree = 1
-  /** The head has a void frame. */
+  /** True if a fence has invalidated the head's frame. */
   #isVoid = false
-  /** The delta of each whole frame that counts, and the clients that gave the same. */
+  /** For each valid complete frame, its delta hash and the execution clients that produced the same delta. */
   readonly #deltas = new Map<BuiltBlock, { readonly hash: string; readonly clients: Set<unknown> }>()
   #dispute: { readonly block: BuiltBlock; readonly by: string } | undefined
   readonly #fenced = new Map<string, number>()
@@ -151,7 +154,10 @@ class Judge {
     return fresh
   }
 
-  /** The feed goes on behind a gap, if it ends at the head and no other master serves. */
+  /**
+   * Restarts the feed after a gap, provided that the rebase continues from the head and no other master is
+   * serving.
+   */
   #restart(id: string, rebase: Rebase): void {
     const { after, base, living } = rebase
     const { head, safe, finalized } = this.now
@@ -202,7 +208,7 @@ class Judge {
     if ((this.#deltas.get(block)?.hash ?? said.deltaHash) !== said.deltaHash) this.#dispute ??= { block, by }
   }
 
-  /** Only the chain below the fence keeps its frames. */
+  /** Applies a fence. Only canonical blocks below the fenced range keep their frames. */
   #fence({ master, from }: Fence): void {
     if ((this.#fenced.get(master) ?? Number.POSITIVE_INFINITY) <= from) return
     this.#fenced.set(master, from)
@@ -229,7 +235,10 @@ class Judge {
     })
   }
 
-  /** After a change of frames or votes, judges the events that waited, and that of the producer `fresh`. */
+  /**
+   * Applies a change to frames or votes, then evaluates the head events that were pending and that of
+   * producer `fresh`.
+   */
   #changing(fresh: string | undefined, change: () => void): void {
     const waited = [...this.#producers]
       .flatMap(([id, { event }]) => (event === undefined ? [] : [{ id, ...event }]))
@@ -311,12 +320,12 @@ class Judge {
 
   #block(hash: string): BuiltBlock {
     const block = this.#find(hash)
-    assert(block !== undefined, 'masters only name blocks that were built')
+    assert(block !== undefined, 'masters must refer only to simulated blocks')
     return block
   }
 }
 
-/** Tells whether `block` is on the chain that ends in `tip`. */
+/** Reports whether `block` is on the chain that ends in `tip`. */
 export function isOn(tip: BuiltBlock, block: BuiltBlock): boolean {
   return ancestorAt(tip, block.number) === block
 }

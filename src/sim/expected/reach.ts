@@ -1,13 +1,19 @@
-/** Which data of a chain only execution clients have, and which not even they. */
+/**
+ * Tells the checkers which state of an attached cluster only the execution clients can serve, and which state
+ * even they have pruned.
+ */
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { KEPT_STATES } from '#sim/client/state-answers.ts'
 import type { CheckerParts } from '#sim/checker/checker.ts'
 import { firstOf } from './decisions.ts'
 
 export interface Reach {
-  /** The block that the feed of an attached cluster began at, once it is known. */
+  /** Returns the start block of an attached cluster's feed, once it is known. */
   first(): BuiltBlock | undefined
-  /** No client has the state any more, and a replica may never have had all of it. */
+  /**
+   * Reports whether every execution client has pruned the block's state. A replica may never have had all of
+   * it.
+   */
   isForgotten(block: BuiltBlock): boolean
 }
 

@@ -1,4 +1,4 @@
-/** The value that an answer about the state must have. */
+/** Computes the expected result of a state query from the reference model. */
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { ancestorAt } from '#sim/client/consensus.ts'
 import type { Model } from '#sim/client/model.ts'
@@ -16,7 +16,9 @@ export function valueOf(question: StateQuestion, model: Model): bigint {
   return model.balances.get(question.address) ?? 0n
 }
 
-/** The block that `place` means on the chain of `bound`; undefined if it is not on that chain. */
+/**
+ * Resolves `selector` on the chain that ends in `bound`. Returns undefined if the block is not on that chain.
+ */
 export function placed(place: Place, bound: BuiltBlock): BuiltBlock | undefined {
   if (place === 'latest') return bound
   if (typeof place === 'number') return ancestorAt(bound, place)

@@ -1,4 +1,7 @@
-/** The scenario `liars`: one master adds an account to its deltas, until an operator fences it. */
+/**
+ * Dishonest master for the `liars` scenario: it adds a forged account to its deltas until an operator fences
+ * it.
+ */
 import type { Frame } from '#chain/block/frame.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
@@ -10,25 +13,26 @@ import { stored } from '#sim/storage/stored.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 
-/** No block touches it. It is the last of every delta. */
+/** Address of the forged account. No block touches it, and it sorts last in every delta. */
 const INVENTED = new Uint8Array(20).fill(0xff)
 
 export interface Lying {
-  /** Index of the master that lies. The next master claims the same client. */
+  /** Index of the dishonest master. It claims the same execution client as the next master. */
   readonly liar: number
-  /** Number of its first wrong block. */
+  /** Number of the first forged block. */
   readonly from: number
   readonly agree: number
   readonly fenceAtMs: number
 }
 
 /**
- * Without agreement a wrong block could become final, and no fence could undo that. So these runs have no
- * finality, which living clients need.
+ * Draws the parameters of the scenario. Without a master quorum a forged block could be finalized, which no
+ * fence can undo, so such runs have no finality. Attached clusters need finality and therefore always use a
+ * quorum.
  */
 export function drawLying(masters: number, blocksBefore: number | undefined, random: Prng): Lying {
   return {
-    // The first master mostly leads, so that replicas apply its frames.
+    // The first master usually leads, so choosing it makes replicas apply the forged frames.
     liar: random.chance(0.6) ? 0 : random.between(1, masters - 1),
     from: (blocksBefore ?? 0) + random.between(1, 8),
     agree: blocksBefore !== undefined || random.chance(0.3) ? 2 : 1,
@@ -69,7 +73,7 @@ function withInvented(frame: Frame): Frame {
   return { ...frame, delta, deltaHash: deltaHash(delta), level: 'receipts', ...(before && { before }) }
 }
 
-/** The lowest kept block whose state has the lie. */
+/** Returns the number of the lowest retained block whose state contains the forged account. */
 export function firstLie(snapshot: Snapshot): number | undefined {
   const account = new Uint8Array(ACCOUNT_BYTES)
   for (let number = snapshot.historyFrom; number <= snapshot.heads.head.number; number++)

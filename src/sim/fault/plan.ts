@@ -1,7 +1,7 @@
 /**
- * Injects faults, each with its own probability, and later undoes them. Killed processes restart and cut
- * links heal, after a delay or when `heal` ends the run's first phase. Each fault has its own random
- * generator.
+ * Fault injector. On every tick it injects each fault with its configured probability. Killed processes
+ * restart and partitions heal after a delay, or when `heal` ends the run's fault phase. Each fault has its
+ * own random generator.
  */
 import type { Prng } from '#lib/prng.ts'
 import type { Cluster, Machine, Replica } from '#sim/cluster/cluster.ts'
@@ -12,7 +12,7 @@ import { type Fault, FAULTS, type Probabilities } from './probabilities.ts'
 
 export interface FaultPlan {
   start(): void
-  /** Ends all faults: every process is up and connected, and has a working disk and clock. */
+  /** Ends all faults, leaving every process running and connected, with a working disk and clock. */
   heal(): void
 }
 
@@ -44,7 +44,7 @@ export function createFaultPlan(probabilities: Probabilities, parts: Parts): Fau
     start: () => void world.scheduler.after(TICK_MS, undefined, tick),
     heal() {
       isOver = true
-      world.trace.line('faults', 'all is healed')
+      world.trace.line('faults', 'all faults healed')
       healAll(parts)
     },
   }
@@ -92,13 +92,13 @@ function processFaults({ world, network, cluster }: Parts, isOver: () => boolean
     },
     gatewayRestart(random) {
       const { gateways } = cluster
-      // One gateway needs no draw, which keeps the meaning of older seeds.
+      // Skip the random draw for a single gateway, so that older seeds replay unchanged.
       const gateway = gateways.length === 1 ? (gateways[0] as SimProcess) : random.pick(gateways)
       gateway.kill('is killed')
       later(random, 200, () => gateway.start())
       if (random.chance(0.5)) return
       const { process } = random.pick(cluster.replicas)
-      world.trace.line('network', `cuts ${gateway.name} from ${process.name}`)
+      world.trace.line('network', `partitions ${gateway.name} from ${process.name}`)
       network.cut(gateway.name, process.name)
       later(random, 900, () => network.heal(gateway.name, process.name))
     },
@@ -111,19 +111,19 @@ function processFaults({ world, network, cluster }: Parts, isOver: () => boolean
       const at = random.between(0, cluster.masters.length - 1)
       const { process } = cluster.masters[at] as Machine
       const fallAsleep = (): void => {
-        // The others go on meanwhile.
+        // Pause only one master at a time, so that the others keep publishing.
         if (isOver() || cluster.masters.some(({ process }) => process.isPaused())) return
         process.pause()
         world.scheduler.after(random.between(1_900, 3_000), undefined, () => process.resume())
       }
-      // At most moments it has no block in hand.
+      // A master is rarely processing a block at a random moment, so usually wait until it receives one.
       if (random.chance(0.3)) fallAsleep()
       else cluster.clients[at]?.client.onceAnswered(fallAsleep)
     },
     wrongReplica(random) {
       if (cluster.replicas.some(({ wrongness }) => wrongness.isOn)) return
       const replica = random.pick(cluster.replicas)
-      world.trace.line(replica.process.name, 'is wrong from the next head on')
+      world.trace.line(replica.process.name, 'returns corrupted data from the next head on')
       replica.wrongness.isOn = true
       later(random, 2_500, () => mend(replica))
     },
@@ -135,7 +135,7 @@ function processFaults({ world, network, cluster }: Parts, isOver: () => boolean
     },
     clockRate(random) {
       const process = random.pick(drovers)
-      // Read grants are safe only within 5 %.
+      // Read leases are safe only if clock rates differ by at most 5 %.
       const holdsGrants = cluster.gateways.length > 1 && cluster.gateways.includes(process)
       process.setClock(
         holdsGrants ? 1 + random.unit() * 0.05 : 0.9 + random.unit() * 0.2,
@@ -149,11 +149,11 @@ function processFaults({ world, network, cluster }: Parts, isOver: () => boolean
   }
 }
 
-/** An operator starts it again, with the right release. */
+/** Repairs a faulty replica, as an operator would by restarting it with the correct release. */
 function mend({ process, wrongness }: Replica): void {
   if (!wrongness.isOn) return
   Object.assign(wrongness, { isOn: false, from: undefined })
-  process.killAndRestart('is killed to be mended')
+  process.killAndRestart('is restarted to repair it')
 }
 
 function networkFaults({ world, network, cluster }: Parts): Effects {
@@ -170,24 +170,24 @@ function networkFaults({ world, network, cluster }: Parts): Effects {
       const a = random.pick(cluster.processes)
       const b = random.pick(cluster.processes)
       if (a === b) return
-      world.trace.line('network', `cuts ${a.name} from ${b.name}`)
+      world.trace.line('network', `partitions ${a.name} from ${b.name}`)
       cutFor(random, a, b)
     },
     isolate(random) {
       const alone = random.pick(cluster.processes)
-      world.trace.line('network', `cuts ${alone.name} from all`)
+      world.trace.line('network', `isolates ${alone.name}`)
       for (const other of cluster.processes) if (other !== alone) cutFor(random, alone, other)
     },
     storeAway(random) {
       if (cluster.gateways.length === 1) return
       const { name } = random.pick(cluster.gateways)
-      world.trace.line('network', `cuts ${name} from the control store`)
+      world.trace.line('network', `partitions ${name} from the control store`)
       cluster.store.cutOff.add(name)
       world.scheduler.after(random.between(30, 1_200), undefined, () => cluster.store.cutOff.delete(name))
     },
     replicaLags(random) {
       const { process } = random.pick(cluster.replicas)
-      world.trace.line('network', `cuts ${process.name} from the feed`)
+      world.trace.line('network', `partitions ${process.name} from the feed`)
       cutFor(random, process, cluster.feed)
     },
     slowNetwork(random) {
@@ -206,11 +206,11 @@ function diskFaults({ world, cluster }: Parts, isOver: () => boolean): Effects {
     powerLoss(random) {
       const strike = (): void => {
         if (isOver()) return
-        feed.kill('loses its power')
+        feed.kill('loses power')
         world.trace.line('feed', feedDisk.crash())
         later(random, () => feed.start())
       }
-      // Most moments find everything synced.
+      // At a random moment everything is usually fsynced, so usually wait for a write.
       if (random.chance(0.3)) strike()
       else
         feedDisk.onceWriting(() =>
@@ -227,7 +227,7 @@ function diskFaults({ world, cluster }: Parts, isOver: () => boolean): Effects {
       later(random, () => (faults.full = false))
     },
     failingDisk(random) {
-      world.trace.line('feed', 'has a disk that fails')
+      world.trace.line('feed', 'has a failing disk')
       faults.failSync = random.unit() / 2
       faults.failWrite = random.unit() / 2
       later(random, () => Object.assign(faults, { failSync: 0, failWrite: 0 }))

@@ -1,6 +1,7 @@
 /**
- * Faults by name, each with its probability per check (`plan.ts`). A scenario is a table of them. `mixed`
- * gives each seed its own subset and intensities, because faults that always occur together hide each other.
+ * Fault names and their probabilities per injector tick (`plan.ts`). A scenario is a set of enabled faults.
+ * `mixed` gives each seed its own subset and intensities, because faults that always occur together mask each
+ * other.
  */
 import type { Prng } from '#lib/prng.ts'
 
@@ -34,7 +35,7 @@ export const SCENARIOS = [
 ] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
-/** As often as it may come, per look (reorg and split: per block). */
+/** Maximum probability of each fault per tick (per block for `reorg` and `split`). */
 const OFTEN: Probabilities = {
   kill: 0.06,
   stop: 0.03,
@@ -96,12 +97,12 @@ const NAMED: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readon
 }
 
 const MIXED_CHANCE = 0.45
-/** These faults last longer than a `mixed` run, or need two correct replicas that stay up. */
+/** These faults outlast a `mixed` run, or need two correct replicas that stay up. */
 const NEVER_MIXED: readonly Fault[] = ['sleep', 'wrongReplica', 'stall']
 
 export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities {
   const of = (fault: Fault): number => {
-    // Drawn for every fault and scenario, so that a new scenario shifts nothing.
+    // Always draw both values, so that adding a scenario does not shift the random sequence.
     const isOn = random.chance(MIXED_CHANCE)
     const intensity = random.unit()
     if (name === 'mixed' || name === 'gateways')

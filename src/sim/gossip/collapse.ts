@@ -1,14 +1,15 @@
 /**
- * The production admission machine in a network whose nodes each want one sync a minute. The times are those of
- * Aether, a peer-to-peer forum whose scans filled its slots at about 500 nodes. The 60 shared slots are a calibration.
+ * Congestion collapse study: runs the production admission state machine in a network where every node
+ * attempts one sync per minute. The timings are those of Aether, a peer-to-peer forum whose scans exhausted
+ * its slots at about 500 nodes. The figure of 60 shared slots is a calibration.
  */
 import type { Prng } from '#lib/prng.ts'
 import { Admission, type AdmissionOptions } from '#gossip/admission/admission.ts'
 
 const MINUTE_MS = 60_000
-/** Nodes arrive during the first third. The last third is measured. */
+/** Length of a run. Nodes join during the first third, and the last third is measured. */
 const MINUTES = 30
-/** A node scans this often even while its syncs succeed. */
+/** Interval at which a node scans even if its syncs succeed. */
 const EXPLORE_MINUTES = 10
 const KNOWN_MAX = 1_000
 const ATTEMPTS_MAX = 5
@@ -34,12 +35,18 @@ export const POLICIES = {
   },
 } satisfies Record<string, AdmissionOptions>
 
-/** The nodes at which shared slots are full: (S − σ) / (f · L). A slot lasts a minute, so syncs hold σ = 1. */
+/**
+ * Returns the number of nodes at which the shared slots saturate: (S − σ) / (f · L). A slot is held for one
+ * minute, so syncs occupy σ = 1.
+ */
 export function capacity(slots: number): number {
   return (slots - 1) * EXPLORE_MINUTES
 }
 
-/** Syncs for each node and minute, and the 95th percentile of the time since a node's last sync. */
+/**
+ * Simulates `count` nodes. Returns the syncs per node per minute, and the p95 of the time since a node's last
+ * sync.
+ */
 export function runAdmission(
   count: number,
   options: AdmissionOptions,

@@ -1,24 +1,30 @@
-/** Many nodes die at once. How many survivors does a broadcast reach, at once and after cycles of repair? */
+/**
+ * Mass failure study: kills many nodes at once, and measures how many survivors a broadcast reaches, both
+ * immediately and after repair cycles.
+ */
 import type { Prng } from '#lib/prng.ts'
 import type { PeerSets } from '#gossip/hyparview/peer-sets.ts'
 import { nodeWith } from './grow.ts'
 import { World } from './world.ts'
 
-/** How a node notices a death: the link breaks at once, a send fails, or a send or a keep-alive fails. */
+/**
+ * How a node detects a failed peer: the connection breaks at once, a send fails, or either a send or a
+ * keep-alive fails.
+ */
 export const DETECTORS = ['break', 'send', 'keep-alive'] as const
 
 export interface Crash {
   readonly share: number
   readonly detector: (typeof DETECTORS)[number]
-  /** A node that is cut off joins again, through a living contact. */
+  /** If true, an isolated node rejoins through a live contact node. */
   readonly rejoins: boolean
 }
 
 const KEEP_ALIVE_MS = 200
 
 /**
- * Shares of the survivors that are reached: by a broadcast in the moment of the crash, on the tree from before it, and
- * by one after each of two cycles. `grown` does not change.
+ * Returns the fraction of survivors reached by three broadcasts: one at the moment of the crash, over the
+ * tree built before it, and one after each of two repair cycles. Does not modify `grown`.
  */
 export function crash(
   grown: readonly PeerSets<number>[],

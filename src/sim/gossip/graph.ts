@@ -1,12 +1,15 @@
-/** The measures of an overlay's graph that the HyParView paper reports. */
+/** Graph metrics of an overlay, as reported in the HyParView paper. */
 
-/** The neighbours of each node. */
+/** Adjacency lists: the neighbours of each node. */
 export type Graph = readonly (readonly number[])[]
 
-/** Paths are measured from this many nodes, spread evenly, to all others. */
+/** Path lengths are sampled from at most this many evenly spaced source nodes to all other nodes. */
 const SOURCES_MAX = 250
 
-/** Of the pairs of a node's neighbours, the share that is linked; the mean of all nodes. */
+/**
+ * Returns the average clustering coefficient: the fraction of a node's neighbour pairs that are linked,
+ * averaged over all nodes.
+ */
 export function clustering(graph: Graph): number {
   return mean(
     graph.map((peers) => {
@@ -16,7 +19,7 @@ export function clustering(graph: Graph): number {
   )
 }
 
-/** The mean length of shortest paths, in hops. Infinity for a graph in pieces. */
+/** Returns the average shortest path length in hops, or Infinity for a disconnected graph. */
 export function meanPath(graph: Graph): number {
   const means: number[] = []
   for (let from = 0; from < graph.length; from += Math.ceil(graph.length / SOURCES_MAX))
@@ -24,7 +27,7 @@ export function meanPath(graph: Graph): number {
   return mean(means)
 }
 
-/** The share of links that the other end has too. */
+/** Returns the fraction of links that exist in both directions. */
 export function symmetry(graph: Graph): number {
   return mean(graph.flatMap((peers, node) => peers.map((peer) => (graph[peer]?.includes(node) ? 1 : 0))))
 }

@@ -1,4 +1,7 @@
-/** Grows an overlay as the HyParView paper does: nodes join one by one through the first, and then cycles run. */
+/**
+ * Builds an overlay as the HyParView paper does: nodes join one at a time through the first node, and then
+ * run membership cycles.
+ */
 import type { Prng } from '#lib/prng.ts'
 import {
   PEER_OPTIONS,
@@ -8,12 +11,15 @@ import {
 } from '#gossip/hyparview/messages.ts'
 import { PeerSets } from '#gossip/hyparview/peer-sets.ts'
 
-/** So many nodes run their cycle together. The processor then overlaps their waits for memory. */
+/** Number of nodes that run their cycle in one batch, which lets the CPU overlap their cache misses. */
 const AT_ONCE = 32
 const CYCLE = { kind: 'cycle' } as const
 const CONTACT = { kind: 'contactFound', peer: 0 } as const
 
-/** A node is named by its index. Messages take no time, and none is lost. */
+/**
+ * Builds an overlay of `count` nodes, each identified by its index. Messages are delivered instantly and
+ * never lost.
+ */
 export function grow(count: number, prng: Prng, cycles = 50): PeerSets<number>[] {
   const nodes = Array.from({ length: count }, (_, self) => new PeerSets(self, PEER_OPTIONS, prng))
   const settle = (some: readonly PeerSets<number>[], event: PeerEvent<number>): void => {
@@ -30,7 +36,7 @@ export function grow(count: number, prng: Prng, cycles = 50): PeerSets<number>[]
   return nodes
 }
 
-/** A node that has these peers already. */
+/** Creates a node with the given active and passive views. */
 export function nodeWith(
   self: number,
   {

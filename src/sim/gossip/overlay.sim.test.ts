@@ -1,4 +1,7 @@
-/** Small versions of the studies of docs/gossip.md, and the pitfalls that only a whole overlay shows. */
+/**
+ * Scaled-down versions of the studies in docs/gossip.md, and regression tests for problems that appear only
+ * in a complete gossip network.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createPrng } from '#lib/prng.ts'
@@ -21,7 +24,7 @@ const payloadsIn = (moments: ReturnType<typeof play>, action: number): string =>
     .sort()
     .join(' ')
 
-test('the measures of a triangle with a tail', () => {
+test('clustering, meanPath and symmetry match known values for small graphs', () => {
   const graph = [[1, 2], [0, 2], [0, 1, 3], [2]]
   assert.deepEqual(
     [clustering(graph), meanPath(graph), symmetry([[1], []])].map((value) => value.toFixed(3)),
@@ -29,7 +32,7 @@ test('the measures of a triangle with a tail', () => {
   )
 })
 
-test('joins through one contact at the same moment, with loss and reordering, end in one symmetric overlay', () => {
+test('concurrent joins through one contact converge to a connected, symmetric overlay despite loss and reordering', () => {
   for (let seed = 1; seed <= 10; seed++) {
     const prng = createPrng(seed)
     let loss = 0.1
@@ -53,7 +56,7 @@ test('joins through one contact at the same moment, with loss and reordering, en
   }
 })
 
-test('the first broadcast floods, and later ones cost N − 1 payloads and no graft, also with jitter', () => {
+test('the first broadcast floods, and later ones send N − 1 payloads and no grafts, even with jitter', () => {
   const prng = createPrng(1)
   const world = new World(grown, prng, { delayMs: () => prng.between(1, 10) })
   assert.equal(world.broadcast(7).rest().sent.gossip, world.graph().flat().length - 499)
@@ -63,12 +66,12 @@ test('the first broadcast floods, and later ones cost N − 1 payloads and no gr
   }
 })
 
-test('all survivors are reached at once after half the nodes die, and after 95 % with rejoin', () => {
+test('a broadcast reaches all survivors immediately after 50 % of nodes fail, and with rejoin after 95 % fail', () => {
   assert.deepEqual(crash(grown, { share: 0.5, detector: 'break', rejoins: false }, createPrng(1)), [1, 1, 1])
   assert.equal(crash(grown, { share: 0.95, detector: 'keep-alive', rejoins: true }, createPrng(1))[2], 1)
 })
 
-test('trees per origin are as short as a flood, and trees by the last three nodes never stop grafting', () => {
+test('per-origin trees are as shallow as a flood, while trees keyed by the last three nodes keep grafting', () => {
   const origins = Array.from({ length: 12 }, (_, i) => 40 * i)
   const measure = (name: keyof typeof TREE_RULES) =>
     measureRule(grown, { rule: TREE_RULES[name], origins }, createPrng(1))
@@ -77,13 +80,13 @@ test('trees per origin are as short as a flood, and trees by the last three node
   assert.ok(measure('last three nodes').grafts > 5)
 })
 
-test('ten slots collapse at 150 nodes if scans share them, and not otherwise', () => {
+test('admission with ten slots collapses at 150 nodes only if scans share the slots', () => {
   const cured = POLICIES['separate, rare and narrow scans']
   assert.ok(runAdmission(150, { ...POLICIES['shared slots'], syncs: cured.syncs }, createPrng(1)).syncs < 0.5)
   assert.ok(runAdmission(150, cured, createPrng(1)).syncs >= 0.99)
 })
 
-test("the article's ten nodes need 20, 10, 10 messages, and 20, 13, 10 with its author's prunes", () => {
+test('the article preset needs 20, 10, 10 messages in tree mode and 20, 13, 10 in article mode', () => {
   const counts = (mode: Script['mode']) =>
     article(mode, FROM_F, FROM_F, FROM_F)
       .at(-1)
@@ -95,7 +98,7 @@ test("the article's ten nodes need 20, 10, 10 messages, and 20, 13, 10 with its 
   assert.doesNotMatch(second, /H→I|I→J|J→I|A→D|D→A/)
 })
 
-test('the tree goes round a slow node, and new links replace a bridge that dies', () => {
+test('the broadcast tree routes around a slow node and replaces a failed bridge with new links', () => {
   assert.match(payloadsIn(article('tree', FROM_F, { kind: 'slow', node: 6 }, FROM_F, FROM_F), 3), /I→H/)
   assert.equal(article('tree', FROM_F, { kind: 'kill', node: 7 }, FROM_F).at(-1)?.broadcasts[1]?.reached, 9)
 })

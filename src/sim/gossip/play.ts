@@ -1,6 +1,7 @@
 /**
- * The playground without its page. A script of actions and a seed give a list of moments, the same in every JavaScript
- * engine. So the page steps back by showing an earlier moment.
+ * Simulation behind the gossip playground, without its UI. A seed and a script of actions produce a list of
+ * moments that is identical in every JavaScript engine, so the UI steps back simply by rendering an earlier
+ * moment.
  */
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
@@ -8,9 +9,9 @@ import { nodeWith } from './grow.ts'
 import { type Message, World } from './world.ts'
 
 export const NODES_MAX = 26
-/** Small sets, so that a picture of ten nodes is no mesh. */
+/** Small views, so that a drawing of ten nodes is not a full mesh. */
 const OPTIONS = { ...PEER_OPTIONS, activeMax: 3, passiveMax: 6, activeWalk: 3, passiveWalk: 2 }
-/** The example of Oren Eini's articles "Gossip much?". Its root is F. */
+/** The example network from Oren Eini's "Gossip much?" articles. Its root is F. */
 const ARTICLE_LINKS = ['FE', 'FG', 'FJ', 'EG', 'EI', 'GH', 'JI', 'IH', 'HC', 'CB', 'CA', 'BD', 'BA', 'AD']
 const HOP_MS = 10
 const SLOW_HOP_MS = 400
@@ -18,24 +19,32 @@ const SLOW_HOP_MS = 400
 export interface Script {
   readonly seed: string
   readonly preset: 'article' | 'one node'
-  /** `article`: of two payloads that cross at equal depth only one is pruned in each broadcast, as in the article. */
+  /**
+   * In `article` mode, when two payloads cross at equal depth, only one is pruned per broadcast, as in the
+   * article.
+   */
   readonly mode: 'tree' | 'flood' | 'article'
   readonly actions: readonly Action[]
 }
 
-/** For `add`, the node is the contact. `slow` makes a slow node fast again. */
+/**
+ * A user action. For `add`, `node` is the contact node. `slow` toggles, so it makes a slow node fast again.
+ */
 export interface Action {
   readonly kind: 'add' | 'broadcast' | 'kill' | 'slow' | 'cycle'
   readonly node: number
 }
 
 export interface Moment {
-  /** The index of the action that led to it; −1 at the start. */
+  /** Index of the action that led to this moment, or −1 for the initial state. */
   readonly action: number
   readonly log: readonly string[]
   readonly sent: readonly Message[]
   readonly nodes: readonly NodePicture[]
-  /** For each broadcast so far. The first message is the client's to the origin, as the article counts. */
+  /**
+   * Message counts of each broadcast so far. As in the article, the client's message to the origin counts as
+   * the first.
+   */
   readonly broadcasts: readonly Readonly<
     Record<'payloads' | 'ihave' | 'prune' | 'graft' | 'reached', number>
   >[]
@@ -70,7 +79,7 @@ class Stage {
   readonly #prng: Prng
   readonly #mode: Script['mode']
   readonly #slow = new Set<number>()
-  /** Sender and receiver of the prunes that article mode leaves out. */
+  /** Sender and receiver of each prune that `article` mode drops. */
   readonly #unpruned = new Set<string>()
   readonly #sent: Message[] = []
   readonly #counts: World['counts'][] = []

@@ -1,24 +1,30 @@
-/** The ways to share trees between origins, measured on one overlay (docs/decisions/0020). */
+/**
+ * Compares strategies for sharing broadcast trees between origins, measured on the same overlay
+ * (docs/decisions/0020).
+ */
 import type { Prng } from '#lib/prng.ts'
 import type { PeerSets } from '#gossip/hyparview/peer-sets.ts'
 import type { TreeOptions } from '#gossip/plumtree/messages.ts'
 import { mean } from './graph.ts'
 import { World } from './world.ts'
 
-/** Each origin broadcasts this often before the round that is measured. */
+/** Number of warm-up broadcasts from each origin before the measured round. */
 const ROUNDS_TO_LEARN = 3
 
 export const TREE_RULES = {
   flood: { treesMax: 0 },
   'one shared tree': { rule: () => '' },
   'hashed into 8 trees': { rule: (self, came) => came ?? String(Number(self) % 8) },
-  // The sender, after the three nodes through which the payload reached it.
+  // The key is the last three nodes through which the payload arrived, followed by the sender.
   'last three nodes': { rule: (self, came) => [...(came?.split(' ').slice(-3) ?? []), self].join(' ') },
   'per origin': {},
   'per origin, 16 kept': { treesMax: 16 },
 } satisfies Record<string, Partial<TreeOptions>>
 
-/** Means for one broadcast. `redundancy` (RMR) is payloads for each receiver, less one. `trees` is for each node. */
+/**
+ * Measures one strategy, and returns means per broadcast. `redundancy` (RMR) is the number of payloads per
+ * receiver minus one. `trees` is the number of trees per node.
+ */
 export function measureRule(
   grown: readonly PeerSets<number>[],
   { rule, origins }: { readonly rule: Partial<TreeOptions>; readonly origins: readonly number[] },

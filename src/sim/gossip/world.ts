@@ -1,4 +1,7 @@
-/** Overlay nodes in virtual time, with the production machines. The studies, the tests and the playground share it. */
+/**
+ * Discrete-event simulator for a gossip network, running the production HyParView and Plumtree state machines
+ * in virtual time. Shared by the studies, the tests and the playground.
+ */
 import { assert } from '#lib/assert.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { PeerSets } from '#gossip/hyparview/peer-sets.ts'
@@ -14,16 +17,16 @@ export type Event = NodeEvent<number, number>
 
 export interface WorldOptions {
   readonly trees?: Partial<TreeOptions>
-  /** Whole milliseconds, at least 1, which is the default. Undefined loses the message. */
+  /** Returns a message's delay in whole milliseconds (at least 1, the default), or undefined to drop it. */
   readonly delayMs?: (message: Message) => number | undefined
-  /** A living node for one that is cut off. Without it there is no rejoin. */
+  /** Returns a live contact node for an isolated node. If omitted, nodes do not rejoin. */
   readonly contact?: () => number
 }
 
-/** Since the last broadcast began. */
+/** Counters since the start of the last broadcast. */
 export interface Counts {
   readonly reached: Set<number>
-  /** The round of the last delivery (LDH). */
+  /** Last delivery hop (LDH): the round of the last delivery. */
   lastHop: number
   readonly sent: Partial<Record<Message['kind'], number>>
 }
@@ -46,7 +49,7 @@ export class World {
     for (const peers of nodes) this.add(peers)
   }
 
-  /** The node's name must be the next index. */
+  /** Adds a node. Its ID must be the next free index. */
   add(peers: PeerSets<number>): void {
     const trees = new Trees<number, number>(this.nodes.length, this.#treeOptions, this.#prng)
     for (const peer of peers.active) trees.step({ kind: 'neighbourUp', peer }, this.nowMs, [])
@@ -61,7 +64,7 @@ export class World {
     return this.nodes.map(({ peers }, node) => (this.dead.has(node) ? [] : peers.active))
   }
 
-  /** With `silently`, a neighbour notices a death only when it sends to the dead node. */
+  /** Kills nodes. With `silently`, a neighbour detects the failure only when it sends to the dead node. */
   kill(nodes: readonly number[], how: 'breakingLinks' | 'silently'): void {
     for (const peer of nodes) {
       this.dead.add(peer)
@@ -88,14 +91,14 @@ export class World {
     return this
   }
 
-  /** Runs until nothing is under way. */
+  /** Runs until no event is pending, and returns the counters. */
   rest(): Counts {
     const untilMs = this.nowMs + REST_TIME_MAX_MS
-    while (this.advance()) assert(this.nowMs < untilMs, 'an overlay comes to rest')
+    while (this.advance()) assert(this.nowMs < untilMs, 'the gossip network must become idle')
     return this.counts
   }
 
-  /** Runs the next moment at which something is due. False at rest. */
+  /** Advances to the next due time and runs its events. Returns false if no event is pending. */
   advance(): boolean {
     if (this.#due.size === 0) return false
     this.nowMs = Math.min(...this.#due.keys())

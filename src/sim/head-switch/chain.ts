@@ -1,4 +1,7 @@
-/** A chain of empty blocks with reorganisations, and feeds that follow it, each with its own positions and delays. */
+/**
+ * Lightweight chain for the head switch simulation: empty blocks with reorgs, and feeds that follow the
+ * chain, each with its own positions and delays.
+ */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Part } from '#chain/part.ts'
 import type { Prng } from '#lib/prng.ts'
@@ -9,15 +12,15 @@ const SAFE_DEPTH = 2
 
 export interface SimFeed {
   readonly name: string
-  /** At its end. */
+  /** The head at the end of the feed. */
   head: DecidedHead
-  /** Its masters are dead. */
+  /** True while the feed's masters are down. */
   isStopped: boolean
   holds?: Part
 }
 
 export class SimChain {
-  /** The branch that ends in each block, by number. */
+  /** For each block hash, the chain that ends in that block, indexed by number. */
   readonly #branches = new Map<BlockHash, readonly BlockRef[]>()
   readonly #random: Prng
   #branch: readonly BlockRef[] = []
@@ -27,7 +30,7 @@ export class SimChain {
     while (this.#branch.length <= FINAL_DEPTH) this.#branch = this.#extend(this.#branch)
   }
 
-  /** Adds a block, or replaces up to five by as many or one more. */
+  /** Appends a block, or reorgs up to five blocks onto a branch of the same length or one block longer. */
   grow(): void {
     const depth = this.#random.chance(0.3) ? this.#random.between(1, FINAL_DEPTH - 1) : 0
     const length = this.#branch.length + (depth > 0 && this.#random.chance(0.4) ? 0 : 1)
@@ -39,7 +42,7 @@ export class SimChain {
     return headOf(this.#branch, position)
   }
 
-  /** Of a higher chain that shares no block with this one. */
+  /** Returns the head of a longer chain that shares no block with this one. */
   foreignHead(): DecidedHead {
     let branch: readonly BlockRef[] = []
     while (branch.length < this.#branch.length + 4 * FINAL_DEPTH) branch = this.#extend(branch)

@@ -1,4 +1,7 @@
-/** Two ways through the model: every order of actions within small bounds, and random walks within large ones. */
+/**
+ * Model checker for the head switch protocol (model.ts): an exhaustive search over all interleavings within
+ * small bounds, and random walks within large bounds.
+ */
 import type { World } from '#sim/world/world.ts'
 import { act, type Action, actionsOf, type Bounds, copyOf, createModel, type Model } from './model.ts'
 
@@ -16,19 +19,19 @@ const SMALL: Bounds = {
   isCoarse: true,
 }
 
-/** The cheapest first. */
+/** The exhaustive searches, cheapest first. */
 export const SEARCHES: readonly (readonly [name: string, bounds: Bounds])[] = [
-  ['one flip', SMALL],
-  ['flip, reopening, flip', { ...SMALL, heads: 2, reopenings: 1, asks: 0 }],
-  ['no grant has a length', { ...SMALL, short: [0, 1], heads: 2, asks: 2, ticks: 1 }],
-  ['one gateway with grants of no length', { ...SMALL, short: [1], reopenings: 1 }],
+  ['one head switch', SMALL],
+  ['head switch, reopening, head switch', { ...SMALL, heads: 2, reopenings: 1, asks: 0 }],
+  ['only zero-length leases', { ...SMALL, short: [0, 1], heads: 2, asks: 2, ticks: 1 }],
+  ['one gateway with zero-length leases', { ...SMALL, short: [1], reopenings: 1 }],
   ['a third gateway joins', { ...SMALL, gateways: 3 }],
   ['two terms', { ...SMALL, terms: 2, ticks: 3 }],
   ['a cold start and two terms', { ...SMALL, granted: 0, terms: 2, asks: 2, ticks: 2 }],
   ['two terms, both gateways report', { ...SMALL, terms: 2, asks: 2, ticks: 1 }],
 ]
 
-/** Depth first. Two states count as one if their hashes of 53 bits are equal. */
+/** Explores all interleavings depth first. Two states count as equal if their 53-bit hashes match. */
 export function search(world: World, bounds: Bounds): { readonly states: number } {
   const seen = new Set<number>()
   const path: Action[] = []
@@ -49,15 +52,18 @@ export function search(world: World, bounds: Bounds): { readonly states: number 
 }
 
 const WALK_STEPS = 250
-/** For so many steps each actor stays busy, slow or stopped. */
+/** Number of steps for which each actor keeps its speed: busy, slow or stopped. */
 const MOOD_STEPS = 25
 const MOODS = [0.001, 0.1, 1, 1, 1]
-/** By the first word of an action. Most of a walk should be messages that arrive. */
+/**
+ * Action weights, keyed by the first word of the description. Most steps of a walk should be message
+ * deliveries.
+ */
 const WEIGHTS: Readonly<Record<string, number>> = {
   passes: 0.3,
-  asks: 0.15,
+  requests: 0.15,
   sees: 0.2,
-  loses: 0.3,
+  times: 0.3,
   begins: 0.5,
   'repeats:': 0.05,
 }
@@ -100,7 +106,10 @@ function tell(world: World, path: readonly Action[], wrong: string | undefined):
   if (wrong !== undefined) world.violate('P3', wrong)
 }
 
-/** Leaves out the order of the messages, and coordinators whose terms are over. Walks cover what those might do. */
+/**
+ * Hashes a state, ignoring message order and the coordinators of past terms. The random walks cover their
+ * effects.
+ */
 function hashOf(model: Model): number {
   const letters = model.letters.map(hashOfValue).sort((a, b) => a - b)
   return hashOfValue({ ...model, letters: letters.join(), terms: model.terms.at(-1) })

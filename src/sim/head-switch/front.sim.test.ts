@@ -10,7 +10,10 @@ import { GRANT_MS, Stage, type StageGateway } from './stage.ts'
 const host = hostHere()
 const STEP_MS = GRANT_MS / 4
 
-/** A front that serves the first of two feeds. Its coordinator has started first. */
+/**
+ * Starts a gateway group that serves the first of two feeds. The gateway that starts first is the
+ * coordinator.
+ */
 async function rig(settings: Partial<FrontSettings> = {}, ofFirst = settings) {
   const world = createWorld(1, 'short')
   const stage = new Stage(world)
@@ -27,7 +30,7 @@ async function rig(settings: Partial<FrontSettings> = {}, ofFirst = settings) {
     await host(() => !isDone && world.scheduler.turn(100 * GRANT_MS))
     return work
   }
-  /** For so many grant times blocks come, and each running gateway is asked. */
+  /** Produces blocks and sends requests to every running gateway for this many lease durations. */
   const run = async (grants: number): Promise<void> => {
     for (let ms = 0; ms < grants * GRANT_MS; ms += STEP_MS) {
       stage.block()
@@ -53,7 +56,7 @@ async function rig(settings: Partial<FrontSettings> = {}, ofFirst = settings) {
   return { world, stage, coordinator, second, third, feeds, pass, done, run, isAtTip, isolate, stored }
 }
 
-test('blocks and grants cause no write to the control store', async () => {
+test('new blocks and read leases cause no control store writes', async () => {
   const { stage, run, stored, isAtTip } = await rig()
   const { revision } = await stored()
   await run(5)
@@ -67,7 +70,7 @@ for (const who of ['coordinator', 'second'] as const)
     ['pause', 2],
     ['stop', 0.25],
   ] as const)
-    test(`after a ${deed} of the ${who} gateway no request fails, and the head moves within ${grants} grant times`, async () => {
+    test(`after a ${deed} of the ${who} gateway no request fails, and the head advances within ${grants} lease durations`, async () => {
       const { stage, run, pass, third, isAtTip, ...gateways } = await rig()
       gateways[who].process[deed]('is killed')
       await pass(20)
@@ -76,7 +79,7 @@ for (const who of ['coordinator', 'second'] as const)
       assert.equal(stage.counts.refusals, 0)
     })
 
-test('a gateway without a way to the coordinator refuses, is not ready, and does not depose it', async () => {
+test('a gateway partitioned from the coordinator rejects requests and is not ready, but does not depose it', async () => {
   const { stage, coordinator, second, third, run, done, stored, isAtTip } = await rig()
   stage.network.cut(coordinator.process.name, second.process.name)
   await run(6)
@@ -85,7 +88,7 @@ test('a gateway without a way to the coordinator refuses, is not ready, and does
   assert.equal((await stored()).record?.term, 1)
 })
 
-test('a gateway that was late twice cannot stop the head again, and still answers', async () => {
+test('a gateway that delayed two head switches cannot delay another, and still serves requests', async () => {
   const { stage, second, third, run, isAtTip } = await rig()
   const moved: boolean[] = []
   for (let i = 0; i < 3; i++) {
@@ -98,7 +101,7 @@ test('a gateway that was late twice cannot stop the head again, and still answer
   assert.deepEqual([moved, stage.counts.refusals], [[false, false, true], 0])
 })
 
-test('a coordinator whose replicas stand still resigns', async () => {
+test('a coordinator resigns when its replicas are stalled', async () => {
   const { stage, coordinator, third, run, isAtTip } = await rig()
   coordinator.isLagging = true
   await run(4)
@@ -106,7 +109,7 @@ test('a coordinator whose replicas stand still resigns', async () => {
   assert.ok(isAtTip(third))
 })
 
-test('a successor with lagging replicas serves nothing before the end of the feed', async () => {
+test('a new coordinator with lagging replicas serves nothing until they reach the end of the feed', async () => {
   const { stage, coordinator, second, third, run, done, isolate, isAtTip } = await rig()
   third.isLagging = true
   isolate(third)
@@ -120,7 +123,7 @@ test('a successor with lagging replicas serves nothing before the end of the fee
   assert.ok(isAtTip(third))
 })
 
-test('a successor waits out the longer grants of its predecessor', async () => {
+test('a new coordinator waits for the longer leases of its predecessor to expire', async () => {
   const { coordinator, third, run, isolate, isAtTip } = await rig({}, { leaseDurationMs: 5 * GRANT_MS })
   isolate(coordinator)
   await run(0)
@@ -128,7 +131,7 @@ test('a successor waits out the longer grants of its predecessor', async () => {
   assert.ok(isAtTip(third))
 })
 
-test('a jump of the wall clock ends the grant', async () => {
+test('a wall clock jump invalidates the read lease', async () => {
   const { second } = await rig()
   const bind = () => second.front?.bind(second.process.life()?.clock.nowMs() ?? 0, 0)
   assert.ok(bind())
@@ -136,14 +139,14 @@ test('a jump of the wall clock ends the grant', async () => {
   assert.equal(bind(), undefined)
 })
 
-test('the gateways write a deleted head record again', async () => {
+test('the gateway group recreates a deleted head record', async () => {
   const { world, stage, run, done, isAtTip } = await rig()
   await done(stage.store.client(lifeIn(world, 'careless')).write([{ key: 'fronts/main/head', value: null }]))
   await run(3)
   assert.ok(stage.gateways.every(isAtTip))
 })
 
-test('with session consistency a gateway goes on alone while the store is down, and marks its heads', async () => {
+test('with session consistency a gateway serves its own heads, and marks them, while the control store is down', async () => {
   const { stage, second, run, done, isAtTip } = await rig({ consistency: 'session' })
   const isMarked = async (): Promise<boolean> => 'isOwn' in ((await done(stage.ask(second))) as object)
   for (const { process } of stage.gateways) stage.store.cutOff.add(process.name)
@@ -154,7 +157,7 @@ test('with session consistency a gateway goes on alone while the store is down, 
   assert.deepEqual([await isMarked(), isAtTip(second), stage.counts.refusals], [false, true, 0])
 })
 
-test('a gateway that was paused asks for a grant before it goes on alone', async () => {
+test('a resumed gateway requests a read lease before falling back to its own head', async () => {
   const { world, stage, second, run, done } = await rig({ consistency: 'session' })
   second.process.pause()
   await run(4)
@@ -164,7 +167,7 @@ test('a gateway that was paused asks for a grant before it goes on alone', async
   assert.doesNotMatch(world.trace.lines().join(), /gateway\/no-grant/)
 })
 
-test('a switch waits until the other feed has reached the served head, and outlasts all gateways', async () => {
+test('a feed switch waits for the target feed to reach the served head, and survives a restart of all gateways', async () => {
   const { stage, feeds, run, done, stored } = await rig()
   feeds[1].isStopped = true
   await run(2)
@@ -179,7 +182,7 @@ test('a switch waits until the other feed has reached the served head, and outla
   assert.ok(stage.gateways.every(({ front }) => front?.served()?.feed === 'herd/2'))
 })
 
-test('the old head stands still while a switch is being written', async () => {
+test('the served head does not advance while a feed switch is being written', async () => {
   const { stage, feeds, run, pass, done } = await rig({ leaseDurationMs: 2_000, failoverMs: 0 })
   feeds[1].isStopped = true
   await done(stage.order({ generation: 2 }))
@@ -190,17 +193,17 @@ test('the old head stands still while a switch is being written', async () => {
   assert.deepEqual([stage.shown?.feed, stage.shown?.head], ['herd/2', compared])
 })
 
-test('a switch waits for a gateway that has no link to the other feed', async () => {
+test('a feed switch waits for a gateway that is not connected to the target feed', async () => {
   const { stage, second, feeds, pass, done, stored } = await rig()
   const { name } = stage.feeds.pop() as (typeof feeds)[1]
   second.front?.take({ kind: 'lost', id: name }, name)
   await pass(70)
   await done(stage.order({ generation: 2 }))
   await pass(30)
-  assert.match((await stored()).order?.answer ?? '', /^gateway2.* has no link/)
+  assert.match((await stored()).order?.answer ?? '', /^gateway2.* is not connected/)
 })
 
-test('a feed that was begun again under its old name is served only by force', async () => {
+test('a feed recreated under the same name is served only after a forced switch', async () => {
   const { world, stage, feeds, run, done, isAtTip } = await rig({ failoverMs: 0 })
   await run(6)
   feeds[0].head = stage.chain.headAt(1)
@@ -213,7 +216,7 @@ test('a feed that was begun again under its old name is served only by force', a
   assert.ok(stage.gateways.every(isAtTip))
 })
 
-test('when the masters of the served feed die, the other feed is served', async () => {
+test('the group fails over to the other feed when the masters of the served feed are down', async () => {
   const { stage, feeds, run, isAtTip } = await rig()
   feeds[0].isStopped = true
   await run(3)
@@ -221,7 +224,7 @@ test('when the masters of the served feed die, the other feed is served', async 
   assert.deepEqual([stage.counts.switches, stage.counts.refusals], [1, 0])
 })
 
-test('a feed that moves but falls behind is left, and one that is always a moment late is not', async () => {
+test('the group fails over from a feed that keeps falling behind, but not from one with a small constant lag', async () => {
   const { stage, feeds, run, third } = await rig({ failoverMs: 3 * GRANT_MS })
   const [served] = feeds
   const heads = [served.head]
@@ -240,7 +243,7 @@ test('a feed that moves but falls behind is left, and one that is always a momen
   assert.equal(third.front?.served()?.feed, 'herd/2')
 })
 
-test('a feed of another chain is served only by force', async () => {
+test('a feed that follows another chain is served only after a forced switch', async () => {
   const { stage, feeds, run, pass, done, stored } = await rig()
   for (const feed of [...feeds, stage.addFeed(stage.chain.foreignHead())]) feed.isStopped = true
   await done(stage.order({ generation: 3 }))
@@ -251,7 +254,7 @@ test('a feed of another chain is served only by force', async () => {
   assert.equal(stage.shown?.feed, 'herd/3')
 })
 
-test('a coordinator without a link to the spare feed leaves the failover to another gateway', async () => {
+test('a coordinator not connected to the standby feed leaves the failover to another gateway', async () => {
   const { coordinator, third, feeds, run, isAtTip } = await rig()
   coordinator.lost.add(feeds[1])
   feeds[0].isStopped = true
@@ -259,14 +262,14 @@ test('a coordinator without a link to the spare feed leaves the failover to anot
   assert.ok(isAtTip(third))
 })
 
-test('a coordinator that alone has lost the served feed does not move the others', async () => {
+test('the group does not fail over when only the coordinator has lost the served feed', async () => {
   const { stage, coordinator, feeds, pass } = await rig()
   coordinator.lost.add(feeds[0])
   await pass(6 * GRANT_MS)
   assert.deepEqual([stage.counts.switches, stage.coordinator() === coordinator], [0, false])
 })
 
-test('a feed without an index is not switched to, and is left', async () => {
+test('the group fails over from a feed without an index, and does not switch back to it', async () => {
   const { stage, feeds, run, done } = await rig()
   feeds[0].holds = 'state'
   await run(3)
@@ -289,7 +292,7 @@ for (const failoverMode of ['safe', 'unclean'])
     assert.equal(isAtTip(third), failoverMode === 'unclean')
   })
 
-test('a store that is restored from before a switch does not bring the old feed back', async () => {
+test('restoring the control store to before a feed switch does not revert to the old feed', async () => {
   const { stage, coordinator, third, feeds, run, done, stored, isAtTip } = await rig({ failoverMs: 0 })
   const { record } = await stored()
   assert.ok(record)
@@ -316,7 +319,7 @@ test('restarted gateways do not lower the finalized block', async () => {
   assert.equal(third.front?.served()?.position, head.position)
 })
 
-test('a correction of the served position reaches all gateways', async () => {
+test('a correction at the served position propagates to all gateways', async () => {
   const { stage, feeds, pass } = await rig()
   const { head } = feeds[0]
   feeds[0].head = { ...head, safe: head.finalized }

@@ -1,10 +1,13 @@
 /**
- * The production machines of the flip in a small abstract world, for an exhaustive search and for random walks.
- * Time is a whole number. Messages are delivered in any order. A crash, a pause, a partition and a loss need no
- * action: that process or message is not chosen.
+ * Abstract model of the head switch protocol around the production coordinator and lease holder state
+ * machines, used for exhaustive search and random walks.
  *
- * After each action every gateway answers every request that it may, with any time of arrival, and its subscribers
- * hear of its head. An answer below one that was given before its request arrived is a violation.
+ * Time is an integer, and messages are delivered in any order. Crashes, pauses, partitions and message loss
+ * need no actions of their own: the affected process or message is simply never chosen.
+ *
+ * After each action, every gateway serves every request that it is allowed to, for every possible arrival
+ * time, and notifies its subscribers of its head. It is a violation to serve a head older than one that was
+ * served before the request arrived.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import {
@@ -22,27 +25,27 @@ import {
   type ToHolder,
 } from '#gateway/head/leases/messages.ts'
 
-/** Gateways have the slowest clocks that the protocol allows. */
+/** Gateway clocks run at the slowest rate that the protocol allows. */
 const GATEWAY_CLOCK_RATE = 0.96
 
 export interface Bounds {
   readonly gateways: number
-  /** So many begin with a grant of the first term. */
+  /** Number of gateways that start with a lease from the first term. */
   readonly granted: number
-  /** These only get grants of no length. */
+  /** Gateways that receive only zero-length leases. */
   readonly short: readonly number[]
   readonly terms: number
   readonly heads: number
   readonly ticks: number
   readonly grantTicks: number
-  /** Unprompted asks of all gateways together. */
+  /** Total number of spontaneous lease requests across all gateways. */
   readonly asks: number
   readonly reopenings: number
-  /** Further messages are lost. */
+  /** Maximum number of messages in flight. Further messages are dropped. */
   readonly inFlight: number
   /**
-   * For a search: no message comes twice, those of past rounds are lost, a write takes no time, and the last term
-   * never lacks authority.
+   * Reduces the state space for exhaustive search: messages are never duplicated, messages of past rounds are
+   * dropped, writes are instant, and the last term always has authority.
    */
   readonly isCoarse: boolean
 }
@@ -53,11 +56,11 @@ type Letter = { readonly gateway: number; readonly term: number } & (
 )
 
 export interface Model {
-  /** The latest index that was shown up to the end of each tick. Its last place is the present. */
+  /** The highest position served up to the end of each tick. The last element is the current tick. */
   shown: number[]
   feedEnd: number
   stored: Ledger
-  /** With the feed's end at the beginning of each. */
+  /** The coordinator of each term, with the feed's end at the start of that term. */
   terms: { readonly view: Coordinator; readonly end: number }[]
   holders: Holder[]
   letters: Letter[]
@@ -109,7 +112,7 @@ export function copyOf(model: Model): Model {
   }
 }
 
-/** @returns the violation that follows, if any */
+/** Applies an action to the model, and returns the resulting violation, if any. */
 export function act(model: Model, { apply }: Action, bounds: Bounds): string | undefined {
   apply(model)
   if (bounds.isCoarse) coarsen(model, bounds)
@@ -120,7 +123,7 @@ export function act(model: Model, { apply }: Action, bounds: Bounds): string | u
     for (const [tick, before] of shown.entries()) {
       const index = bind(holder, tick * GATEWAY_CLOCK_RATE)?.position ?? before
       if (index < before)
-        return `gateway ${gateway} answers a request of tick ${tick} at ${index}, after ${before} was shown`
+        return `gateway ${gateway} serves a request from tick ${tick} at position ${index}, after position ${before} was served`
     }
   return undefined
 }
@@ -151,7 +154,7 @@ export function actionsOf(model: Model, bounds: Bounds): Action[] {
     addOfCoordinator(model, { bounds, term: old }, add)
     for (const [gateway, { round }] of model.holders.entries())
       if (model.asks < bounds.asks && round.term <= old)
-        add(`gateway ${gateway}`, `asks coordinator ${old}`, (next) => {
+        add(`gateway ${gateway}`, `requests a lease from coordinator ${old}`, (next) => {
           next.asks++
           askOf(next, gateway, old)
         })
@@ -159,10 +162,10 @@ export function actionsOf(model: Model, bounds: Bounds): Action[] {
   for (const [i, letter] of model.letters.entries()) {
     const [actor, what] =
       'up' in letter
-        ? [`coordinator ${letter.term}`, `gets ${letter.up.kind} of gateway ${letter.gateway}`]
+        ? [`coordinator ${letter.term}`, `receives ${letter.up.kind} from gateway ${letter.gateway}`]
         : [
             `gateway ${letter.gateway}`,
-            `gets ${letter.down.kind} of round ${letter.term}.${letter.down.round.step}`,
+            `receives ${letter.down.kind} of round ${letter.term}.${letter.down.round.step}`,
           ]
     add(actor, what, (next) => deliver(next, next.letters.splice(i, 1)[0] as Letter, bounds))
     if (!bounds.isCoarse) add('network', `repeats: ${actor} ${what}`, (next) => deliver(next, letter, bounds))
@@ -177,7 +180,8 @@ function addOfCoordinator(model: Model, at: InTerm, add: Add): void {
   const { bounds, term } = at
   const { view, end } = model.terms[term - 1] as Model['terms'][number]
   const actor = `coordinator ${term}`
-  // Its replicas may be anywhere between what it knows and a new end of the feed.
+  // The coordinator's replicas may be at any position between the last one it knows and a new end of the
+  // feed.
   const known = Math.max(
     view.ready?.position ?? -1,
     view.phase.kind === 'taking' ? -1 : view.phase.served.position,
@@ -188,7 +192,7 @@ function addOfCoordinator(model: Model, at: InTerm, add: Add): void {
       give(next, at, { kind: 'ready', head: headAt(index), isEnd: index >= end })
     })
   if (view.phase.kind === 'closing' && model.reopenings < bounds.reopenings)
-    add(actor, 'loses patience', (next) => {
+    add(actor, 'times out', (next) => {
       next.reopenings++
       give(next, at, { kind: 'tick' })
       give(next, at, { kind: 'tick' })

@@ -1,6 +1,7 @@
 /**
- * Three production fronts on a simulated network and store. Each gateway hears one replica of each feed, with a lag
- * of its own. No block is executed, so a run is cheap. Each answer is checked against all that were given before.
+ * Test harness for a gateway group: three production group members on a simulated network and control store.
+ * Each gateway receives status updates from one replica per feed, with its own lag. No blocks are executed,
+ * so runs are cheap. Every response is checked against all earlier responses.
  */
 import { readFront, type WantedFeed } from '#gateway/group/store.ts'
 import { createConditions } from '#telemetry/conditions.ts'
@@ -27,11 +28,11 @@ const STATUS_MS = 250
 export interface StageGateway {
   readonly process: SimProcess
   front: Front | undefined
-  /** For its next start. */
+  /** Settings that apply at the gateway's next start. */
   settings: Partial<FrontSettings>
-  /** Its replicas do not read their feeds. */
+  /** True while the gateway's replicas do not read their feeds. */
   isLagging: boolean
-  /** It has no link to their replicas. */
+  /** Feeds whose replicas the gateway is not connected to. */
   readonly lost: Set<SimFeed>
   readonly applied: Map<SimFeed, SimFeed['head']>
 }
@@ -43,7 +44,7 @@ export class Stage {
   readonly feeds: SimFeed[] = []
   readonly gateways: readonly StageGateway[]
   readonly counts = { answers: 0, refusals: 0, flips: 0, switches: 0 }
-  /** The latest head that any gateway has shown under a grant. */
+  /** The latest head that any gateway has served under a read lease. */
   shown: FrontHead | undefined
   readonly #world: World
   readonly #operator: Life
@@ -88,7 +89,7 @@ export class Stage {
       })
   }
 
-  /** Sends a request now. A paused gateway reads it later, and a dead one never answers. */
+  /** Sends a request now. A paused gateway handles it after resuming, and a dead one never responds. */
   ask({ process, front }: StageGateway): Promise<FrontHead | undefined> {
     const { promise, resolve } = Promise.withResolvers<FrontHead | undefined>()
     const [life, before] = [process.life(), this.shown]
@@ -97,7 +98,7 @@ export class Stage {
       if (head && before && !('isOwn' in head) && head.position < before.position)
         this.#world.violate(
           'P3',
-          `${process.name} answers at ${head.position}, after ${before.position} was shown`,
+          `${process.name} serves position ${head.position}, after position ${before.position} was served`,
         )
       resolve(head)
     }
@@ -113,7 +114,7 @@ export class Stage {
     return this.gateways.find(({ front }) => front?.hasAuthority())
   }
 
-  /** After each turn. */
+  /** Checks that at most one coordinator has authority. Call it after each turn. */
   look(): void {
     if (this.gateways.filter(({ front }) => front?.hasAuthority()).length > 1)
       this.#world.violate('P3', 'two coordinators have authority')
@@ -189,7 +190,10 @@ export class Stage {
     )
   }
 
-  /** A subscriber hears of the head, and at once asks the other gateways. */
+  /**
+   * Checks a new served head, and acts as a subscriber that is notified of it and immediately queries the
+   * other gateways.
+   */
   #moved(gateway: StageGateway, head: FrontHead): void {
     const { trace, violate } = this.#world
     const before = this.shown ?? head
@@ -197,12 +201,12 @@ export class Stage {
     if ('isOwn' in head || head.position < before.position) return
     this.shown = head
     if (sameHead(head, before)) return
-    this.counts[head.feed === before.feed ? 'flips' : 'switches']++
-    if (head.position === before.position) violate('P3', `two heads have the index ${head.position}`)
+    this.counts[head.feed === before.feed ? 'headSwitches' : 'switches']++
+    if (head.position === before.position) violate('P3', `two different heads have position ${head.position}`)
     if (head.head.number < before.head.number)
       violate('P3', `block ${head.head.number} follows block ${before.head.number}`)
     if (this.chain.hashAt(head, before.finalized.number) !== before.finalized.hash)
-      violate('P3', `the finalized block ${before.finalized.number} has left the chain`)
+      violate('P3', `finalized block ${before.finalized.number} is no longer on the served chain`)
     for (const other of this.gateways) if (other !== gateway) void this.ask(other)
   }
 }

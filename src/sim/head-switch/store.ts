@@ -1,6 +1,7 @@
 /**
- * A linearizable store for head records, far cheaper than simulated members of Raft. For a process that is cut off
- * it loses requests and answers, and carries out some writes long after their callers have given up.
+ * In-memory linearizable control store for head records, far cheaper than simulated Raft members. For a
+ * partitioned process it drops requests and responses, and executes some writes long after the caller has
+ * timed out.
  */
 import type { FrontStore } from '#gateway/group/store.ts'
 import { Fault } from '#lib/fault.ts'
@@ -12,7 +13,7 @@ import type { World } from '#sim/world/world.ts'
 const TIMEOUT_MS = 100
 
 export class SimStore {
-  /** Names of processes. */
+  /** Names of the processes that are partitioned from the store. */
   readonly cutOff = new Set<string>()
   delayMsMax = 2
   readonly #items = new Map<string, Item>()
@@ -54,7 +55,7 @@ export class SimStore {
     if (this.cutOff.has(life.name)) {
       if (random.chance(0.5)) this.#world.scheduler.after(random.unit() * 3 * TIMEOUT_MS, undefined, work)
       life.after(TIMEOUT_MS, () =>
-        reject(new Fault('control/unavailable', 'the simulated store does not answer')),
+        reject(new Fault('control/unavailable', 'request to the simulated control store timed out')),
       )
     } else
       this.#world.scheduler.after(random.unit() * this.delayMsMax, undefined, () => {

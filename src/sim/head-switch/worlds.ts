@@ -1,4 +1,7 @@
-/** The worlds of `npm run sim -- --scenario flip`: bare machines, and three gateways that meet faults and must recover. */
+/**
+ * The two setups ("worlds") of the head switch simulation: a random walk over the bare state machines, and a
+ * group of three gateways that must recover from injected faults.
+ */
 import type { Prng } from '#lib/prng.ts'
 import type { Host } from '#sim/scenario/run-seed.ts'
 import type { World } from '#sim/world/world.ts'
@@ -29,7 +32,9 @@ async function runGateways(world: World, host: Host): Promise<Readonly<Record<st
   every(LOOK_MS, () => stage.ask(random.pick(stage.gateways)))
   const faults = random.between(3, 9)
   let left = faults
-  /** Each gateway must answer above this block, which is the newest when the last fault ends. */
+  /**
+   * Each gateway must eventually serve a block above this number, the chain's head when the last fault ended.
+   */
   let healedAt = Infinity
   for (let i = 0; i < faults; i++)
     scheduler.after(random.unit() * FAULTS_MS, undefined, () => {
@@ -48,7 +53,8 @@ async function runGateways(world: World, host: Host): Promise<Readonly<Record<st
     stage.look()
     return world.violation() === undefined && behind.size > 0 && scheduler.turn(FAULTS_MS + RECOVERY_MS_MAX)
   })
-  for (const { process } of behind) world.violate('live', `${process.name} does not follow the chain again`)
+  for (const { process } of behind)
+    world.violate('live', `${process.name} did not resume following the chain`)
   return {
     ...stage.counts,
     faults,
@@ -58,7 +64,7 @@ async function runGateways(world: World, host: Host): Promise<Readonly<Record<st
 
 type Fault = readonly [begin: () => unknown, end?: () => unknown]
 
-/** Begins one fault. @returns what ends it */
+/** Injects one random fault, and returns the function that heals it. */
 function disturb(stage: Stage, { random, trace }: World): () => unknown {
   const victim = (random.chance(0.5) ? stage.coordinator() : undefined) ?? random.pick(stage.gateways)
   const faults = { ...processFaults(stage, victim, random), ...wayFaults(stage, victim, random) }

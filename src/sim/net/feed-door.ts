@@ -1,4 +1,4 @@
-/** The simulated feed host's door: the secrets of the cluster, and a way through it for each process. */
+/** Client side of the simulated feed host: the cluster's feed secrets, and a connector for each process. */
 import { openRemoteRecordLog } from '#feed/client/remote-record-log.ts'
 import type { Role } from '#net/handshake-machine.ts'
 import type { TrimmableLog } from '#io/record-log/record-log.ts'
@@ -12,7 +12,9 @@ export const FEED_SECRETS = {
   trimSecret: 'secret to trim it',
 } as const
 
-/** Opens the feed as often as it is called. An operator may trim, no other role may. */
+/**
+ * Returns a function that opens a new connection to the feed on each call. Only the operator role may trim.
+ */
 export function feedDoor(
   address: string,
   role: Role,

@@ -1,4 +1,7 @@
-/** The server's side of one simulated HTTP connection, from the answer of the handler on. */
+/**
+ * Server side of a simulated HTTP connection: sends the handler's response as a single message, as a stream,
+ * or as a protocol upgrade.
+ */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { joinParts } from '#lib/bytes.ts'
 import {
@@ -15,7 +18,7 @@ import type { Life } from '#sim/world/life.ts'
 import { HEAD_BYTES, type Message } from './http-message.ts'
 import type { End } from './network.ts'
 
-/** What the owner of an upgraded connection may write before its client takes some. */
+/** Number of unread bytes on an upgraded connection above which writes signal backpressure. */
 const UNREAD_BYTES_MAX = 65_536
 const FAILED: HttpResponse = { status: 500, headers: {}, body: 'internal error' }
 
@@ -25,9 +28,9 @@ export interface ServerSide {
   readonly onBroken: (cause: unknown) => void
 }
 
-/** An answer that was not over in one message. */
+/** A response that takes more than one message: a stream or an upgraded connection. */
 export interface Underway {
-  /** What the client sends after its request. */
+  /** Handles a message that the client sends after its request. */
   heard(message: Message): void
   draining(): void
   lost(): void

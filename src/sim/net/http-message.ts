@@ -1,4 +1,4 @@
-/** What simulated HTTP sends over a connection, and how its client reads an answer. */
+/** Wire messages of simulated HTTP, and the client's reader for a response. */
 import type { HttpExchange } from '#io/net/http-exchange.ts'
 import type { End } from './network.ts'
 
@@ -16,25 +16,25 @@ export type Message =
       readonly body: Uint8Array
     }
   | { readonly kind: 'response'; readonly head: AnswerHead; readonly body: Uint8Array }
-  /** Parts follow: of a stream, or of another protocol in both directions. */
+  /** Followed by `part` messages: a streamed body, or an upgraded protocol in both directions. */
   | { readonly kind: 'head'; readonly head: AnswerHead }
   | { readonly kind: 'part'; readonly bytes: Uint8Array }
-  /** The client has read so much of the parts. */
+  /** Flow control: the client has read this many bytes of the parts. */
   | { readonly kind: 'taken'; readonly bytes: number }
   | { readonly kind: 'end' }
 
-/** Of the heads of a message, for the bytes that are on their way. */
+/** Nominal size of a message's headers, used to count the bytes in flight. */
 export const HEAD_BYTES = 200
 
 export interface AnswerReader {
-  /** Rejects where the connection is lost before. */
+  /** Rejects if the connection is lost before the headers arrive. */
   readonly head: Promise<AnswerHead>
   readonly read: HttpExchange['read']
 }
 
 export function readAnswer(end: End<Message>): AnswerReader {
   const head = Promise.withResolvers<AnswerHead>()
-  head.promise.catch(() => {}) // a client that has given up does not wait for it
+  head.promise.catch(() => {}) // a client that has aborted never awaits it
   const parts: Uint8Array[] = []
   let isUpgraded = false
   let isWhole = false

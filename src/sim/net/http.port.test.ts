@@ -10,10 +10,10 @@ import { createNetwork } from './network.ts'
 import { createWebSocketServer } from './web-socket.ts'
 
 const PORT = 80
-/** Longer than any message travels. */
+/** Longer than the latency of any message. */
 const SETTLE_MS = 100
 
-/** Simulated time runs beside the test: each event in a macrotask of its own. */
+/** Advances simulated time concurrently with the test, running each event in its own macrotask. */
 function rig(): ExchangeRig {
   const world = createWorld(7, 'short')
   const network = createNetwork(world)
@@ -41,7 +41,7 @@ function rig(): ExchangeRig {
 
 httpExchangeContract('simulated', rig)
 
-test('a handler of the simulated HTTP server talks over a WebSocket until its listener closes', async () => {
+test('the simulated HTTP server serves a WebSocket until its listener closes', async () => {
   const { server, port, open, close } = rig()
   const sockets = createWebSocketServer()
   let lost = 0

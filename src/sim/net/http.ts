@@ -1,6 +1,7 @@
 /**
- * The Http ports over the simulated network: a connection for each request, lost like any other. A whole answer is one message; streams and
- * upgraded connections wait for their reader as over TCP.
+ * `HttpServer` and `HttpClient` over the simulated network. Each request uses its own connection, which can
+ * fail like any other. A buffered response is a single message; streams and upgraded connections apply
+ * backpressure as TCP does.
  */
 import { concatBytes, utf8 } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -57,11 +58,11 @@ export function createHttpClient(life: Life, network: Network): HttpClient {
       const { host, target } = partsOf(url)
       let isOver = false
       const outcome = Promise.withResolvers<Awaited<ReturnType<HttpClient['request']>>>()
-      outcome.promise.catch(() => {}) // awaited below, or given up together with the connection
+      outcome.promise.catch(() => {}) // awaited below, or abandoned together with the connection
       let end: End<Message> | undefined
       const late = life.clock.after(options.timeoutMs, () =>
         outcome.reject(
-          new Fault('net/timeout', `${url} did not answer within ${options.timeoutMs} ms`, { url }),
+          new Fault('net/timeout', `${url} did not respond within ${options.timeoutMs} ms`, { url }),
         ),
       )
       const aborted = (): void => outcome.reject(options.signal?.reason)
@@ -98,7 +99,7 @@ async function collect({ head, read }: AnswerReader, url: string, bytesMax: numb
     for (let piece = await read(); piece !== undefined; piece = await read()) {
       length += piece.length
       if (length > bytesMax)
-        throw new Fault('net/response-too-large', `${url} answered with more than was asked for`, { url })
+        throw new Fault('net/response-too-large', `response from ${url} exceeds the size limit`, { url })
       pieces.push(piece)
     }
     return { status, headers, body: pieces.length === 1 ? (pieces[0] as Uint8Array) : concatBytes(...pieces) }
@@ -108,7 +109,11 @@ async function collect({ head, read }: AnswerReader, url: string, bytesMax: numb
   }
 }
 
-/** For a client that reads at its own pace, or goes on in another protocol. @throws Fault net/unreachable, net/lost */
+/**
+ * Opens a raw exchange, for a client that reads at its own pace or upgrades to another protocol.
+ *
+ * @throws Fault net/unreachable, net/lost
+ */
 export async function openExchange(
   life: Life,
   network: Network,
@@ -128,7 +133,7 @@ export async function openExchange(
 
 const CONNECT_MS_MAX = 1_000
 
-/** `http://host:port/path`. */
+/** Splits a URL of the form `http://host:port/path` into its address and request target. */
 function partsOf(url: string): { host: string; target: string } {
   const [, host = '', target = ''] = /^http:\/\/([^/]+)(.*)$/.exec(url) ?? []
   return { host, target: target === '' ? '/' : target }

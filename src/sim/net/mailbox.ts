@@ -1,4 +1,7 @@
-/** Two ends of a message port between threads of one simulated process: in order, each message in a turn of its own, a little later. */
+/**
+ * Simulated message port between two threads of one process. Messages arrive in order after a short delay,
+ * each in its own turn.
+ */
 import type { Mailbox } from '#io/mailbox.ts'
 import type { Life } from '#sim/world/life.ts'
 
@@ -23,7 +26,7 @@ function createBox<T>(life: Life) {
       const delay = random.unit() * HOP_MS_MAX
       lastDelayed++
       waiting.push(message)
-      // Whichever hop is over first delivers the oldest: order holds, whatever the delays.
+      // Whichever timer fires first delivers the oldest message, so the delays never change the order.
       life.after(delay, () => {
         lastDelayed--
         deliver()

@@ -7,7 +7,7 @@ import { createWorld } from '#sim/world/world.ts'
 import { createNetwork, type End, type Network } from './network.ts'
 import { createTransport } from './transport.ts'
 
-/** Two processes with a connection between them. */
+/** Starts two processes with a connection between them. */
 async function joined(seed: number) {
   const world = createWorld(seed, 'short')
   const network = createNetwork(world)
@@ -26,7 +26,7 @@ async function joined(seed: number) {
   return { network, near, far: far as End<number>, run, processes }
 }
 
-test('messages arrive in order, each once, whatever is cut and healed in between', async () => {
+test('the network delivers each message once and in order across partitions', async () => {
   const steps = fc.array(fc.constantFrom('send', 'send', 'cut', 'heal', 'wait'), { maxLength: 40 })
   await fc.assert(
     fc.asyncProperty(fc.nat(), steps, async (seed, plan) => {
@@ -52,7 +52,7 @@ test('messages arrive in order, each once, whatever is cut and healed in between
   )
 })
 
-test('a connection ends once for both, and leaves nothing behind, however it ends', async () => {
+test('a closed, reset or killed connection fires onLost once at each surviving end, and does not leak', async () => {
   for (const end of ['near closes', 'far closes', 'reset', 'near is killed', 'far is killed'] as const) {
     const { network, near, far, run, processes } = await joined(7)
     const lost: string[] = []
@@ -69,11 +69,11 @@ test('a connection ends once for both, and leaves nothing behind, however it end
   }
 })
 
-test('who sets a handler on a connection that is lost already is told of it later, as a socket tells', async () => {
+test('onLost fires asynchronously if the connection is already closed', async () => {
   const lost: End<unknown> = {
     ...{ peer: 'a', send: () => {}, queuedBytes: () => 0, drained: async () => {} },
     ...{ onMessage: () => {}, close: () => {} },
-    onLost: (handler) => handler('gone'),
+    onLost: (handler) => handler('closed'),
   }
   const network = {
     listen: (_life: Life, _address: string, accept: (end: End<unknown>) => void) => {
@@ -87,5 +87,5 @@ test('who sets a handler on a connection that is lost already is told of it late
     assert.deepEqual(told, [])
   })
   await Promise.resolve()
-  assert.deepEqual(told, ['gone'])
+  assert.deepEqual(told, ['closed'])
 })

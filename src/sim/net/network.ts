@@ -1,6 +1,6 @@
 /**
- * The simulated network, with TCP semantics. Messages in one direction arrive once and in order, after the
- * path's latency. A lost connection drops all messages in flight. A cut path delivers nothing until it is
+ * Simulated network with TCP semantics. Messages in each direction arrive once and in order, after the path's
+ * latency. A lost connection drops all messages in flight. A partitioned path delivers nothing until it is
  * healed, but its connections stay open.
  */
 import { Fault } from '#lib/fault.ts'
@@ -8,12 +8,15 @@ import type { Prng } from '#lib/prng.ts'
 import type { Life } from '#sim/world/life.ts'
 import type { World } from '#sim/world/world.ts'
 
-/** One end of a connection, of messages of any kind; a user that keeps an `M` copies it. */
+/**
+ * One end of a connection that carries messages of type `M`. Messages are passed by reference, so copy any
+ * that you retain.
+ */
 export interface End<M> {
-  /** The process at the other end. */
+  /** Name of the process at the other end. */
   readonly peer: string
   send(message: M, bytes: number): void
-  /** Sent and not arrived. */
+  /** Returns the number of bytes sent but not yet delivered. */
   queuedBytes(): number
   /** Resolves when nothing is queued, or the connection is lost. */
   drained(): Promise<void>
@@ -24,15 +27,21 @@ export interface End<M> {
 
 export interface Network {
   listen<M>(life: Life, address: string, accept: (end: End<M>) => void): { close(): void }
-  /** @throws Fault net/unreachable */
+  /**
+   * Connects to the process that listens at `address`.
+   *
+   * @throws Fault net/unreachable
+   */
   connect<M>(life: Life, address: string, timeoutMs: number): Promise<End<M>>
-  /** Milliseconds that one message takes between two processes, on top of what chance adds. */
+  /** Sets the range, in milliseconds, from which each message's latency is drawn. */
   setLatency(ms: { readonly min: number; readonly max: number }): void
-  /** Nothing passes between the two processes until healed. */
+  /** Partitions two processes from each other until `heal` is called. */
   cut(a: string, b: string): void
   heal(a: string, b: string): void
   healAll(): void
-  /** Loses one of the open connections, chosen by the number. */
+  /**
+   * Resets the open connection selected by `choice`. Returns its description, or undefined if none is open.
+   */
   breakOne(choice: number): string | undefined
   connections(): number
   connectionsOf(process: string): readonly string[]
@@ -46,7 +55,7 @@ interface Listening {
 interface Item {
   readonly message: unknown
   readonly bytes: number
-  /** Set for the last item of a direction: the other side closed. */
+  /** Set on the last item in a direction, to signal that the sender closed the connection. */
   readonly closed?: Fault
 }
 
@@ -71,7 +80,7 @@ export function createNetwork(world: World): Network {
   return {
     listen(life, address, accept) {
       if (listeners.get(address)?.life.isAlive() === true)
-        throw new Fault('net/port-in-use', `${address} is taken`, { address })
+        throw new Fault('net/port-in-use', `${address} is already in use`, { address })
       const entry: Listening = { life, accept: accept as Listening['accept'] }
       listeners.set(address, entry)
       const close = (): void => {
@@ -86,14 +95,15 @@ export function createNetwork(world: World): Network {
         reject(new Fault('net/unreachable', `${address} cannot be reached: ${why}`, { address }))
       life.after(latencyMs(), () => {
         const there = listeners.get(address)
-        if (there === undefined || !there.life.isAlive()) return refuse('no process listens')
+        if (there === undefined || !there.life.isAlive()) return refuse('connection refused')
         const peer = there.life.name
         if (isCut(life.name, peer)) {
-          life.after(timeoutMs, () => refuse('it does not answer'))
+          life.after(timeoutMs, () => refuse('connection timed out'))
           return
         }
         const link = openLink(life, there.life)
-        // The system accepts for a process that is paused: the dialler is connected at once.
+        // The kernel accepts connections on behalf of a paused process, so the dialer connects without
+        // waiting for it.
         there.life.after(latencyMs(), () => there.accept(link.far))
         life.after(latencyMs(), () => resolve(link.near as End<M>))
       })
@@ -153,9 +163,9 @@ class Link {
     this.#back = new Direction(far, near, parts, endWhenBoth)
     this.near = endOf(near, this.#there, this.#back, this.#names[1])
     this.far = endOf(far, this.#back, this.#there, this.#names[0])
-    // What was sent before a crash may still arrive, or the crash resets the connection.
+    // Data sent before a crash may still arrive, or the crash may reset the connection.
     const died = (own: Direction, other: Direction) => (): void => {
-      const gone = new Fault('net/lost', 'the process at the other end is gone')
+      const gone = new Fault('net/lost', 'the peer process exited')
       if (parts.random.chance(0.5)) own.dropAll()
       own.close(gone)
       other.end()
@@ -186,7 +196,7 @@ class Link {
   }
 }
 
-/** From one process to the other. */
+/** One direction of a connection. */
 class Direction {
   readonly #from: Life
   readonly #to: Life
@@ -197,11 +207,11 @@ class Direction {
   #inbox: unknown[] = []
   #lost: { readonly cause: unknown } | undefined
   readonly #queue: Item[] = []
-  /** Arrivals that a cut way holds up. */
+  /** Number of deliveries blocked by a partition. */
   #heldUp = 0
   #lastDueMs = 0
   #onTheWay = 0
-  /** Items of an earlier age were dropped on their way. */
+  /** Incremented by `dropAll`, which invalidates the deliveries scheduled before it. */
   #age = 0
   #closed = false
   #ended = false
@@ -242,7 +252,7 @@ class Direction {
     this.#heldUp = 0
     this.#closed = false
   }
-  /** Messages in this direction are no longer received. */
+  /** Stops the delivery of messages in this direction. */
   end(): void {
     if (this.#ended) return
     this.#ended = true
@@ -267,7 +277,7 @@ class Direction {
     if (this.#lost !== undefined) handler(this.#lost.cause)
   }
 
-  /** The receiving side gave the connection up itself. */
+  /** Ends this direction at the receiving side, and calls the receiver's `onLost` handler. */
   loseHere(cause: Fault): void {
     if (this.#ended) return
     this.#lost = { cause }
@@ -290,7 +300,10 @@ class Direction {
     })
   }
 
-  /** In a turn of the sender, and only while it lives. */
+  /**
+   * Resolves the pending `drained` promises once nothing is in flight. They run in a turn of the sender, and
+   * only while it is alive.
+   */
   #tellDrained(): void {
     if (this.#onTheWay > 0) return
     for (const drained of this.#awaitingDrain.splice(0)) this.#from.after(0, drained)
@@ -324,7 +337,7 @@ function endOf(life: Life, out: Direction, back: Direction, peer: string): End<u
       const closed = new Fault('net/lost', 'the other side closed the connection')
       out.close(closed)
       if (back.isEnded()) return
-      // As a socket's own close event: later, and once.
+      // Like a socket's own close event, this fires asynchronously and only once.
       life.after(0, () => back.loseHere(closed))
     },
   }

@@ -1,4 +1,4 @@
-/** The Transport port over the simulated network: whole messages, copied as a socket copies them. */
+/** `Transport` over the simulated network. It delivers whole messages, and copies them as a socket would. */
 import { concatBytes } from '#lib/bytes.ts'
 import type { Fault } from '#lib/fault.ts'
 import {
@@ -67,7 +67,7 @@ function connectionOf(end: End<Uint8Array>, ended: () => void): Connection {
       handler = next
       if (lost === undefined) return
       const { cause } = lost
-      // A socket's event also comes in a turn of its own.
+      // A real socket also fires this event asynchronously.
       void Promise.resolve().then(() => next(cause))
     },
     close: () => end.close(),

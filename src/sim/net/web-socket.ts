@@ -1,4 +1,7 @@
-/** The WebSocket ports over the simulated network, which keeps the borders of messages: no framing is needed. */
+/**
+ * `WebSocketClient` and `WebSocketServer` over the simulated network, which preserves message boundaries, so
+ * no framing is needed.
+ */
 import { joinParts } from '#lib/bytes.ts'
 import { offersUpgrade } from '#io/net/http.ts'
 import type { WebSocketClient, WebSocketServer } from '#io/net/web-socket.ts'
@@ -19,7 +22,10 @@ export function createWebSocketClient(life: Life, network: Network): WebSocketCl
   }
 }
 
-/** For handlers of the simulated HTTP server. Each part that one end sends is a message. A close frame is none, so a client sees only the end. */
+/**
+ * Creates a WebSocket server for handlers of the simulated HTTP server. Each part sent by either end is one
+ * message. Close frames are not simulated, so a client sees only the end of the connection.
+ */
 export function createWebSocketServer(): WebSocketServer {
   return {
     together: (run) => run(),

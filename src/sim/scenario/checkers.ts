@@ -1,6 +1,6 @@
 /**
- * Combines all checkers: passes each event to the checkers that want it, and finds the block that an answer's
- * headers name.
+ * Combines all checkers of a run: dispatches each event to them, and resolves the block named in a response's
+ * headers.
  */
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { checkAnsweredInTime } from '#sim/checker/answered-in-time.ts'
@@ -27,12 +27,12 @@ export interface Checkers {
   told(exchange: Exchange): void
   sampled(): void
   ended(): void
-  /** Tells whether some earlier activity has not ended yet. */
+  /** Reports whether any checker is still waiting for earlier work to finish. */
   isAnythingLeft(): boolean
-  /** From now on an answer that asks the user to retry is a violation. */
+  /** From now on, treats a failed request or a retryable error as a liveness violation. */
   wantAnswers(): void
   answers(): number
-  /** Answers among them about state from before the feed. */
+  /** Returns the number of results for state that was fetched on demand. */
   coldReads(): number
 }
 
@@ -75,7 +75,7 @@ export function createCheckers(parts: CheckerParts, genesis: Genesis, scenario: 
       if (outcome.kind !== 'answered' || outcome.head === undefined) return
       const block = consensus.block(outcome.head.hash)
       if (block === undefined || block.number !== outcome.head.number)
-        return world.violate('P1', `${exchange.user} was answered at a block that was never built`)
+        return world.violate('P1', `${exchange.user} was served at a block that was never built`)
       answers++
       for (const checker of checkers) checker.answered?.({ exchange, items: outcome.items, block })
     },
@@ -95,14 +95,17 @@ export function createCheckers(parts: CheckerParts, genesis: Genesis, scenario: 
   }
 }
 
-/** A healed cluster answers everything but what its clients have forgotten. */
+/**
+ * Checks liveness: a healed cluster must serve every request, except for state that its execution clients
+ * have pruned.
+ */
 function refuseSilence(
   { user, outcome, questions }: Exchange,
   { world: { violate }, consensus, cluster }: CheckerParts,
   { isForgotten }: Reach,
 ): void {
   if (outcome.kind === 'failed')
-    return violate('live', `${user} gets no answer from a healed cluster: ${outcome.why}`)
+    return violate('live', `${user} received no response from the healed cluster: ${outcome.why}`)
   for (const [i, item] of outcome.items.entries()) {
     const question = questions[i] as Question
     if (!('error' in item)) continue
@@ -112,6 +115,6 @@ function refuseSilence(
     const at = 'place' in question && bound !== undefined ? placed(question.place, bound) : undefined
     if (at === undefined ? isOfClient : isForgotten(at)) continue
     const what = `${JSON.stringify(question)}: ${JSON.stringify(item)}`
-    return violate('live', `${user} is refused by a healed cluster: ${what}`)
+    return violate('live', `the healed cluster rejected a request from ${user}: ${what}`)
   }
 }

@@ -1,13 +1,13 @@
 /**
- * Tells whether the healed cluster is at rest: all replicas and the gateway are at the clients' head, and the
- * gateway is linked to every master.
+ * Convergence check for a healed cluster: every replica and gateway must be at the execution clients' head,
+ * and every gateway must be linked to every master.
  */
 import { ancestorAt, type Consensus } from '#sim/client/consensus.ts'
 import type { Cluster } from '#sim/cluster/cluster.ts'
 import { stored } from '#sim/storage/stored.ts'
 import { openStore } from '#store/open-store.ts'
 
-/** Describes the first process that is not there yet; undefined if the cluster is at rest. */
+/** Describes the first process that has not converged. Returns undefined once the whole cluster has. */
 export function atRest(cluster: Cluster, consensus: Consensus): string | undefined {
   const { head, safe, finalized } = consensus.canonical()
   for (const { client, process } of cluster.clients)
@@ -19,28 +19,28 @@ export function atRest(cluster: Cluster, consensus: Consensus): string | undefin
     const { heads } = snapshot
     snapshot.release()
     if (heads.head.hash !== head.hash) return `${process.name} is at block ${heads.head.number}`
-    // A replica that did not see the branch change keeps its higher safe block (docs/decisions/0006).
+    // A replica that missed the branch change keeps its higher safe block (docs/decisions/0006).
     const isSafe =
       heads.safe.hash === safe.hash || (heads.safe.number > safe.number && consensus.wasSafe(heads.safe.hash))
     if (!isSafe || heads.finalized.hash !== finalized.hash)
-      return `${process.name} knows safe ${heads.safe.number} and finalized ${heads.finalized.number}, not ${safe.number} and ${finalized.number}`
+      return `${process.name} has safe ${heads.safe.number} and finalized ${heads.finalized.number}, expected ${safe.number} and ${finalized.number}`
   }
   return cluster.gateways.map((_, place) => gatewayAtRest(cluster, place, head.hash)).find(Boolean)
 }
 
 function gatewayAtRest(cluster: Cluster, place: number, hash: string): string | undefined {
   const status = cluster.runningGateway(place)?.status()
-  if (status?.conditions.includes('gateway/no-grant')) return 'the gateway has no read grant'
+  if (status?.conditions.includes('gateway/no-grant')) return 'the gateway has no read lease'
   if (status?.head?.hash !== hash) return `the gateway serves block ${status?.head?.number ?? 'none'}`
-  if (status.replicas.some(({ routable }) => !routable)) return 'the gateway does not ask every replica'
+  if (status.replicas.some(({ routable }) => !routable)) return 'the gateway does not route to every replica'
   const unlinked = status.masters.find(({ client }, i) => client === 'unlinked' && i !== cluster.lying?.liar)
   if (unlinked !== undefined) return `the gateway has no link to ${unlinked.address}`
   return undefined
 }
 
 /**
- * Tells whether a replica's head is on a branch that the clients have left. If they have forgotten the state below that
- * branch, the feed goes on once a block above it is final.
+ * Reports whether any replica's head is on a branch that the execution clients have abandoned. If they have
+ * pruned the state at the fork point, the feed resumes only once a block above that branch is finalized.
  */
 export function isBeside({ replicas }: Cluster, { canonical }: Consensus): boolean {
   return replicas.some(({ disk }) => {

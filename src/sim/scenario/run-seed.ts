@@ -1,8 +1,10 @@
 /**
- * Runs one seed, from an empty world to a verdict. In the first phase faults happen, users send requests, and
- * the checkers test safety. In the second phase all faults are healed, and one branch grows a little and
- * stops. Every replica and the gateway must then reach the clients' head within bounded time. Finally all
- * copies that should be equal are compared. The first violation ends the run.
+ * Runs the cluster simulation for one seed.
+ *
+ * In the fault phase, faults are injected, users send requests, and the checkers test safety. In the recovery
+ * phase all faults are healed, and a single branch grows by a few blocks and stops. Every replica and gateway
+ * must then reach the execution clients' head within a bounded time. Finally, all data that should be
+ * identical is compared. The first violation ends the run.
  */
 import { type BlockBuilder, createBlockBuilder, type StateRoots } from '#sim/client/block-builder.ts'
 import { createConsensus, DEEP, describe, FORGETFUL, SHALLOW } from '#sim/client/consensus.ts'
@@ -23,7 +25,8 @@ import { atRest, isBeside } from './convergence.ts'
 import { drawBlocksBefore, drawSizes, drawTries, faultsMsOf, type ScenarioOptions } from './options.ts'
 
 /**
- * Calls `turn` until it returns false. Before each call the promises of the previous turn must have settled.
+ * Drives the simulation by calling `turn` until it returns false. The promises of each turn must settle
+ * before the next call.
  */
 export type Host = (turn: () => boolean) => Promise<void>
 
@@ -35,32 +38,34 @@ export interface SeedRun {
   readonly virtualMs: number
   readonly blocks: number
   readonly answers: number
-  /** Answers among them about state from before the feed. */
+  /** Number of results for state that was fetched on demand. */
   readonly coldReads: number
-  /** Number of completed client maintenances. */
+  /** Number of completed maintenance windows. */
   readonly maintenances: number
 }
 
-/** Number and interval of the blocks in the second phase. */
+/** Number and interval of the blocks in the recovery phase. */
 const HEALED_BLOCKS = 3
 const HEALED_BLOCK_MS = 200
 const GROWN_MS_MAX = 10_000
-/** Time for all processes to reach the last block. It is longer than any backoff of a role plus one retry. */
+/** Time allowed for all processes to reach the last block. It exceeds any role's backoff plus one retry. */
 const LIVE_WITHIN_MS = 20_000
-/** Time for remaining work to end: deadlines of requests, pruning of history. */
+/** Time allowed for remaining work to finish, such as request deadlines and history pruning. */
 const REST_MS = { min: 200, max: 1_500 }
 const SAMPLE_MS = 120
 const REST_STEP_MS = 50
 const HEARD_MS_MAX = 500
 const HEARD_STEP_MS = 10
-/** In this period every request of a user must be answered. */
+/** Length of the final period, in which every user request must succeed. */
 const ANSWERED_MS = 300
 
-/** Horizon of the replicas: above the deepest reorganisation, but low enough that history is pruned. */
+/**
+ * State history of the replicas, in blocks: deeper than any reorg, but short enough that history is pruned.
+ */
 const HORIZON_BLOCKS = 9
 const HORIZON_BLOCKS_DEEP = 70
 
-/** Built blocks are shared by all runs in this process: they never change. */
+/** Block builders are shared by all runs in this process, which is safe because blocks are immutable. */
 const shared = new Map<StateRoots, BlockBuilder>()
 
 function builderOf(roots: StateRoots): BlockBuilder {
@@ -84,7 +89,7 @@ export async function runSeed(
     options.scenario === 'liars'
       ? drawLying(sizes.masters, blocksBefore, world.random.child('lying'))
       : undefined
-  const builder = builderOf(tries === undefined && !isAttached ? 'sham' : 'true')
+  const builder = builderOf(tries === undefined && !isAttached ? 'fake' : 'true')
   const probabilities = probabilitiesOf(options.scenario, world.random.child('scenario'))
   const network = createNetwork(world)
   const { reorg, split } = probabilities
@@ -93,7 +98,7 @@ export async function runSeed(
     {
       blockMs: sizes.blockMs,
       clients: sizes.masters,
-      reorg: lying?.agree === 1 ? reorg / 5 : reorg, // or the wrong blocks leave the chain before the fence
+      reorg: lying?.agree === 1 ? reorg / 5 : reorg, // fewer reorgs, or they would remove the forged blocks before the fence
       split,
       missed: 0.1,
       finalize: lying?.agree === 1 ? 0 : 0.3,
@@ -185,7 +190,10 @@ export async function runSeed(
     maintenances: maintenance.count(),
   }
 
-  /** Runs the world in steps while `isNotYet` holds, from `fromMs` on and for at most `maxMs`. */
+  /**
+   * Advances the simulation in steps while `shouldContinue` holds, starting at `fromMs` and for at most
+   * `maxMs`.
+   */
   async function runWhile(
     isNotYet: () => boolean,
     fromMs: number,
@@ -203,11 +211,12 @@ export async function runSeed(
     isOver = true
     consensus.settle(HEALED_BLOCK_MS)
     await runWhile(() => isLiarLeft, world.scheduler.nowMs(), LIVE_WITHIN_MS)
-    if (isLiarLeft) world.violate('live', 'the master that lies cannot be fenced')
+    if (isLiarLeft) world.violate('live', 'the dishonest master could not be fenced')
     const highest = consensus.highest()
     const healedMs = world.scheduler.nowMs() + HEALED_BLOCKS * HEALED_BLOCK_MS
     await runUntil(healedMs)
-    // The chain must reach the highest announced block: requests for a higher block are told to wait.
+    // The chain must reach the highest announced block, because requests for a higher block get a retryable
+    // error.
     const isLow = (): boolean => consensus.canonical().head.number < highest
     await runWhile(() => isLow() || (isAttached && isBeside(cluster, consensus)), healedMs, GROWN_MS_MAX)
     consensus.stop()
@@ -230,8 +239,7 @@ export async function runSeed(
     const restMs = world.scheduler.nowMs() + REST_MS.min
     await runUntil(restMs)
     await runWhile(() => checkers.isAnythingLeft(), restMs, REST_MS.max)
-    // Masters keep sending beats. The feed watch needs time to read the last records that were promised to
-    // them.
+    // Masters keep sending heartbeats, so the auditor needs time to read the last acknowledged records.
     await runWhile(() => !cluster.watch.hasHeardAll(), world.scheduler.nowMs(), HEARD_MS_MAX, HEARD_STEP_MS)
     if (world.violation() === undefined) checkers.ended()
   }

@@ -1,4 +1,4 @@
-/** CRC-32C in plain TypeScript. The results equal those of the platform's native package. */
+/** CRC-32C in plain TypeScript. It produces the same results as the native package used in production. */
 const TABLE = Uint32Array.from({ length: 256 }, (_, n) => {
   let c = n
   for (let k = 0; k < 8; k++) c = c & 1 ? (c >>> 1) ^ 0x82f63b78 : c >>> 1

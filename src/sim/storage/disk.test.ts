@@ -8,7 +8,7 @@ import { SimProcess } from '#sim/world/process.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createSimDisk } from './disk.ts'
 
-test('a crash keeps all synced bytes and a prefix of the others, sometimes with a hole', async () => {
+test('SimDisk.crash keeps all fsynced bytes and a prefix of the rest, sometimes with a zeroed range', async () => {
   await fc.assert(
     fc.asyncProperty(fc.nat(), fc.nat({ max: 50 }), fc.nat({ max: 50 }), async (seed, synced, unsynced) => {
       const world = createWorld(seed, 'short')
@@ -32,7 +32,7 @@ test('a crash keeps all synced bytes and a prefix of the others, sometimes with 
   )
 })
 
-test('a full disk writes a part and reports the error; a failed sync makes nothing durable', async () => {
+test('SimDisk fails a write partway when full, and makes nothing durable on a failed fsync', async () => {
   const world = createWorld(3, 'short')
   const running = pump(world)
   const process = new SimProcess('feed', world, () => new Promise(() => {}))

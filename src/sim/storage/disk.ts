@@ -1,7 +1,7 @@
 /**
- * The Disk port with the failures of real disks. A crash keeps all synced bytes and any prefix of the others;
- * the last write may be torn or have a hole of zeros. File creations and removals that were not synced may be
- * undone. Writes and syncs may be slow, fail, or find the disk full.
+ * Simulated `Disk` with realistic failure modes. A crash keeps all fsynced bytes and an arbitrary prefix of
+ * the rest; the last write may be torn or contain a zeroed range. File creations and removals that were not
+ * fsynced may be undone. Writes and fsyncs may be slow, fail, or hit a full disk.
  */
 import { concatBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -13,7 +13,7 @@ export interface DiskFaults {
   /** Duration of each operation, in simulated time. */
   opMs: { min: number; max: number }
   full: boolean
-  /** Chance that a sync fails. The bytes that it should have made durable may then be lost. */
+  /** Probability that an fsync fails. The bytes that it should have made durable may then be lost. */
   failSync: number
   failWrite: number
 }
@@ -21,9 +21,12 @@ export interface DiskFaults {
 export interface SimDisk {
   open(life: Life): Disk
   readonly faults: DiskFaults
-  /** Calls `seen` once, when the next write begins. A crash at that moment finds unsynced bytes. */
+  /** Calls `listener` once, when the next write starts. A crash at that moment hits unsynced bytes. */
   onceWriting(seen: () => void): void
-  /** A power loss or kernel crash: some unsynced bytes are lost. Returns a description for the trace. */
+  /**
+   * Simulates a power loss or kernel crash, which loses some unsynced bytes. Returns a description for the
+   * trace.
+   */
   crash(): string
 }
 
@@ -60,22 +63,22 @@ export function createSimDisk(random: Prng): SimDisk {
         file.durable = after
         file.named = true
       }
-      return `loses ${lost} bytes that were not synced`
+      return `loses ${lost} unsynced bytes`
     },
   }
 }
 
-/** The content of a file after a crash: all durable bytes and some of the later ones. */
+/** Returns a file's content after a crash: all durable bytes and some of the later ones. */
 function torn({ bytes, durable }: File, random: Prng): Uint8Array {
   let same = 0
   while (same < Math.min(bytes.length, durable.length) && bytes[same] === durable[same]) same++
   if (same === bytes.length && same === durable.length) return durable
   if (random.chance(0.3)) return durable
-  // A file's length may be on the disk before its bytes.
+  // A file's length may reach the disk before its data.
   const upTo = random.chance(0.3) ? bytes.length : random.between(same, bytes.length)
   const kept = bytes.slice(0, upTo)
   if (!random.chance(0.3)) return kept
-  // Blocks reach the disk in any order, so the unsynced part may have a hole of zeros.
+  // Blocks reach the disk in any order, so the unsynced part may contain a zeroed range.
   const from = random.between(same, upTo)
   const to = random.between(from, upTo)
   kept.fill(0, from, to)
@@ -102,7 +105,7 @@ function openDisk(
     files.set(name, file)
     return file
   }
-  /** Every operation takes time. It never completes if its life has ended. */
+  /** Runs an operation after a random delay. It never completes if the process has exited in the meantime. */
   const op = async <T>(work: () => T): Promise<T> => {
     const { promise, resolve } = Promise.withResolvers<void>()
     life.after(faults.opMs.min + random.unit() * (faults.opMs.max - faults.opMs.min), resolve)
@@ -166,8 +169,8 @@ function openFile(
 }
 
 /**
- * Bytes after the written range stay, as with pwrite. An append reuses spare room in the buffer, which no
- * other view covers.
+ * Returns `bytes` with `wrote` written at `offset`. As with pwrite, bytes after the written range are
+ * preserved. An append reuses the buffer's spare capacity, which no other view covers.
  */
 function written(bytes: Uint8Array, offset: number, wrote: Uint8Array): Uint8Array {
   if (offset !== bytes.length)

@@ -1,6 +1,7 @@
 /**
- * A store that outlives its process. As with LMDB, a kill keeps every committed transaction and nothing else.
- * A life may be killed directly before or after any commit, even between two commits of one turn.
+ * Simulated key-value store that survives restarts of its process. As with LMDB, a kill preserves every
+ * committed transaction and nothing else. A process may be killed immediately before or after any commit,
+ * even between two commits in the same turn.
  */
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
@@ -13,18 +14,18 @@ import { stored } from './stored.ts'
 export interface StoreDisk {
   /** All committed rows of this machine's store. Checkers read them too. */
   readonly kv: KeyValue
-  /** Opens the store for one life. */
+  /** Opens the store for one incarnation of the process. */
   open(life: Life, faults: StoreFaults, random: Prng): KeyValue
-  /** Calls `seen` after each commit. */
+  /** Calls `listener` after each commit. */
   onCommit(seen: () => void): void
 }
 
 export interface StoreFaults {
-  /** Chance that the life is killed at a commit. */
+  /** Probability that the process is killed at a commit. */
   killAtCommit: number
-  /** Chance that the life is killed after a commit that leaves a switch incomplete. */
+  /** Probability that the process is killed after a commit that leaves a reorg incomplete. */
   killInSwitch: number
-  /** The disk has no room for a transaction. */
+  /** If true, every write transaction fails because the disk is full. */
   full: boolean
 }
 
@@ -36,7 +37,7 @@ export function createStoreDisk(): StoreDisk {
     onCommit: (seen) => void listeners.push(seen),
     open(life, faults, random) {
       const alive = (): void => {
-        if (!life.isAlive()) throw new Killed('the process is gone')
+        if (!life.isAlive()) throw new Killed('the process was killed')
       }
       return {
         read() {
@@ -50,14 +51,14 @@ export function createStoreDisk(): StoreDisk {
         },
         write(change) {
           alive()
-          if (faults.full) throw new Fault('store/disk-low', 'the disk has no room for a transaction')
+          if (faults.full) throw new Fault('store/disk-low', 'not enough disk space for the transaction')
           const isLast = random.chance(faults.killAtCommit)
           if (isLast && random.chance(0.5)) kill(life, 'before')
           const result = kv.write(change)
           for (const seen of listeners) seen()
           if (isLast) kill(life, 'after')
           if (faults.killInSwitch > 0 && isInSwitch(kv) && random.chance(faults.killInSwitch))
-            kill(life, 'within a switch, after')
+            kill(life, 'during a reorg, after')
           return result
         },
         bytes: (table) => kv.bytes(table),
@@ -67,7 +68,7 @@ export function createStoreDisk(): StoreDisk {
   }
 }
 
-/** Tells whether the last commit belongs to a switch that needs more transactions. */
+/** Reports whether the last commit is part of a reorg that needs further transactions. */
 function isInSwitch(kv: KeyValue): boolean {
   const store = openStore(kv, { compress: stored })
   if (store.identity() === undefined) return false
@@ -78,5 +79,5 @@ function isInSwitch(kv: KeyValue): boolean {
 
 function kill(life: Life, when: string): never {
   life.killAndRestart(`is killed ${when} a commit`)
-  throw new Killed('the process is gone')
+  throw new Killed('the process was killed')
 }

@@ -1,5 +1,6 @@
 /**
- * The feed host's log after a SIGKILL, which keeps unsynced writes, and a later power loss, which does not.
+ * Tests the feed host's log across a SIGKILL, which preserves unsynced writes, followed by a power loss,
+ * which does not.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -15,7 +16,7 @@ import { createWorld } from '#sim/world/world.ts'
 import { checksum } from './checksum.ts'
 import { createSimDisk } from './disk.ts'
 
-test('records that a killed host had written are synced before they can be read', async () => {
+test('a log reopened after a kill fsyncs unsynced records before serving them', async () => {
   const random = createPrng(1)
   const world = createWorld(1, 'short')
   const running = pump(world)

@@ -1,4 +1,4 @@
-/** The Compress port without compression: frames are stored as they are. */
+/** Pass-through `Compressor` for the simulation: frames are stored uncompressed. */
 import { Fault } from '#lib/fault.ts'
 import type { Compress } from '#io/compress.ts'
 
@@ -7,7 +7,11 @@ export const stored: Compress = {
   compress: (raw) => raw,
   expand(codec, bytes, rawLength) {
     if (codec !== 'stored' || bytes.length !== rawLength)
-      throw new Fault('compress/damaged', `${bytes.length} stored bytes are not ${rawLength}`, { codec })
+      throw new Fault(
+        'compress/damaged',
+        `uncompressed data has ${bytes.length} bytes, expected ${rawLength}`,
+        { codec },
+      )
     return bytes
   },
 }

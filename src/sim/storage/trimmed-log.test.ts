@@ -1,6 +1,6 @@
 /**
- * The feed host's log after a power loss during a trim. The remaining log has no gap, and no record is lost
- * that should have been kept.
+ * Tests the feed host's log after a power loss during a trim: the remaining log must have no gap, and must
+ * contain every record that should have been retained.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -66,11 +66,11 @@ test('after a power loss during a trim, the log has no gap and starts no later t
   )
 })
 
-/** A disk whose file removals and directory syncs fail after a given number of steps. */
+/** Wraps a disk so that file removals and directory syncs fail after a given number of steps. */
 function mortal(disk: Disk): { dying: Disk; dieAfter(steps: number): void } {
   let left = Number.POSITIVE_INFINITY
   const step = <T>(act: () => Promise<T>): Promise<T> =>
-    left-- > 0 ? act() : Promise.reject(new Fault('disk/failed', 'the power is gone'))
+    left-- > 0 ? act() : Promise.reject(new Fault('disk/failed', 'simulated power loss'))
   return {
     dying: {
       ...disk,

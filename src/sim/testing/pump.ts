@@ -1,6 +1,6 @@
 /**
- * Runs a simulated world while a test awaits its promises. Each macrotask runs one turn, until the test stops
- * the pump.
+ * Advances a simulation in the background while a test awaits its promises. Each macrotask runs one turn,
+ * until the test calls `stop`.
  */
 import type { World } from '#sim/world/world.ts'
 

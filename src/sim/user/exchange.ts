@@ -1,9 +1,9 @@
-/** A user's request and its response. The checkers test these exchanges. */
+/** Request and response pairs of simulated users, which the checkers inspect, and their JSON-RPC encoding. */
 import { toHex } from '#lib/bytes.ts'
 import { notebook } from '#sim/client/genesis.ts'
 import { slotOf } from '#sim/client/model.ts'
 
-/** The block whose state is requested: the bound block, a block number or a block hash. */
+/** Selects the block for a state query: the served head, a block number or a block hash. */
 export type Place = 'latest' | number | { readonly hash: string }
 
 export type Question =
@@ -36,18 +36,18 @@ export interface Exchange {
   readonly sentMs: number
   readonly receivedMs: number
   readonly minBlock: number
-  /** Part of a burst of simultaneous requests. Some of them may be refused by the rate limits. */
+  /** True if the request was part of a concurrent burst, some of which the rate limits may reject. */
   readonly isInBurst: boolean
   readonly questions: readonly Question[]
   readonly outcome:
     | {
         readonly kind: 'answered'
         readonly status: number
-        /** The block that the response's headers name. */
+        /** The block named in the response headers. */
         readonly head: { readonly number: number; readonly hash: string } | undefined
         readonly items: readonly Item[]
       }
-    /** There was no response, or it was not a valid answer. */
+    /** There was no response, or it was not a valid batch response. */
     | { readonly kind: 'failed'; readonly why: string }
 }
 
@@ -104,7 +104,10 @@ function placeText(place: Place): unknown {
   return typeof place === 'number' ? `0x${place.toString(16)}` : { blockHash: place.hash }
 }
 
-/** The answers in the order of the questions; undefined if the body is not a valid batch response. */
+/**
+ * Parses a batch response into one item per query, in request order. Returns undefined if the body is
+ * invalid.
+ */
 export function itemsOf(body: string, count: number): readonly Item[] | undefined {
   let value: unknown
   try {

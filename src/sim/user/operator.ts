@@ -1,7 +1,7 @@
 /**
- * The operator of one master and its client. It asks for maintenance like `drover maintain`, stalls the
- * client for a while, and returns the lease. If a response is lost, it asks again. Another operator fences
- * a master that lies.
+ * Simulated operators. A maintenance operator requests a lease from one master as `drover maintain` does,
+ * stalls its execution client for a while, and releases the lease, retrying if a response is lost. A fencing
+ * operator fences a dishonest master.
  */
 import { proveRequest } from '#net/admin-auth.ts'
 import { messageOf } from '#lib/fault.ts'
@@ -17,16 +17,19 @@ import type { Lying } from '#sim/fault/liar.ts'
 export interface OperatorParts {
   readonly network: Network
   readonly master: string
-  /** Pauses the client. `goOn` resumes it. */
+  /** Pauses the execution client until `resume` is called. */
   readonly stall: () => void
   readonly goOn: () => void
   readonly watch: MaintenanceWatch
-  /** While true, the operator begins no new maintenance. */
+  /** While this returns true, the operator starts no new maintenance. */
   readonly isOver: () => boolean
 }
 
 const BETWEEN_MS = { min: 100, max: 900 }
-/** Sometimes longer than the restart of a killed master: the lease must outlive that. */
+/**
+ * Duration of the work. It sometimes exceeds the restart time of a killed master, which the lease must
+ * survive.
+ */
 const WORK_MS = { min: 50, max: 1_800 }
 const HEARD_EVERY_MS = 150
 const TIMEOUT_MS = 3_000
@@ -84,7 +87,7 @@ export function fencingProgram(
       const master = masters[turn % masters.length] as string
       const answer = await send(life, { network, master }, fence, '/fence')
       if (answer?.status === 200) break
-      fence.from = Number(/give --from (\d+)/.exec(answer?.text ?? '')?.[1] ?? fence.from)
+      fence.from = Number(/pass --from (\d+)/.exec(answer?.text ?? '')?.[1] ?? fence.from)
       await life.clock.sleep(HEARD_EVERY_MS)
     }
     fenced()
@@ -93,7 +96,8 @@ export function fencingProgram(
 }
 
 /**
- * Tells whether the lease is open on the feed, as far as the master has read. True if the master cannot tell.
+ * Reports whether the lease is open on the feed, as far as the master has read it. Returns true if the master
+ * is unreachable or not ready.
  */
 async function isOpen(life: Life, parts: OperatorParts, lease: string): Promise<boolean> {
   const status = await ask(life, parts, undefined, `?lease=${lease}`)
@@ -101,7 +105,7 @@ async function isOpen(life: Life, parts: OperatorParts, lease: string): Promise<
   return (status.value['open'] as readonly { readonly lease: string }[]).some((one) => one.lease === lease)
 }
 
-/** Undefined if no answer came. */
+/** Sends a request to the master's maintenance endpoint. Returns undefined if no usable response arrives. */
 async function ask(
   life: Life,
   parts: OperatorParts,
@@ -109,7 +113,7 @@ async function ask(
   query = '',
 ): Promise<Answer | undefined> {
   const answer = await send(life, parts, body, `/maintenance${query}`)
-  // A master that has restarted since the challenge refuses the proof, in plain text.
+  // A master that restarted after issuing the challenge rejects the proof with a plain-text 401.
   return answer === undefined || answer.status === 401
     ? undefined
     : { status: answer.status, value: JSON.parse(answer.text) }
@@ -140,7 +144,7 @@ async function send(
     })
     return { status: response.status, text: fromUtf8(response.body) }
   } catch (thrown) {
-    life.log.debug('no answer', { master, reason: messageOf(thrown) })
+    life.log.debug('request to master failed', { master, reason: messageOf(thrown) })
     return undefined
   }
 }

@@ -1,7 +1,7 @@
 /**
- * A subscriber of the gateway gets each served head, and the logs of each block that joins or leaves the served chain.
- * They come without a gap or a repeat (P5), and never before the block is served (P3). The subscriber follows one life
- * of the gateway after the other.
+ * Checker for gateway subscriptions. A subscriber must be notified of every served head, and of the logs of
+ * every block that joins or leaves the served chain, without gaps or duplicates (P5) and never before the
+ * block is served (P3). The checker resubscribes after each gateway restart.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
@@ -36,7 +36,7 @@ export function createSubscribedChecker({ world, consensus, cluster }: CheckerPa
     }
     const judge = (block: BuiltBlock | undefined, wrong: string | undefined): void => {
       if (block !== undefined && isAbove(block, headOf(gateway)))
-        world.violate('P3', `a subscriber heard of ${describe(block)} before it was served`)
+        world.violate('P3', `a subscriber was notified of ${describe(block)} before it was served`)
       if (wrong !== undefined) world.violate('P5', wrong)
     }
     const tellLog = (result: Uint8Array): void => {
@@ -69,16 +69,16 @@ export function createSubscribedChecker({ world, consensus, cluster }: CheckerPa
   }
 }
 
-/** What a subscriber knows of the chain. */
+/** A subscriber's view of the chain, reconstructed from its notifications. */
 class Subscriber {
   readonly gateway: Gateway
   readonly #from: BuiltBlock
-  /** Blocks that it was told of, and whether they are on the chain. */
+  /** Blocks whose logs were delivered, and whether each is currently on the chain. */
   readonly #told = new Map<BuiltBlock, boolean>()
   #nextIndex = 0
   #lastHead: BuiltBlock
   readonly #toldHeads = new Set<BuiltBlock>()
-  /** Heads that the gateway was seen to serve, and that were not told yet. */
+  /** Heads that the gateway was seen to serve, but that have not been delivered yet. */
   readonly #dueHeads = new Set<BuiltBlock>()
 
   constructor(gateway: Gateway, from: BuiltBlock) {
@@ -91,20 +91,21 @@ class Subscriber {
     if (!this.#toldHeads.has(head)) this.#dueHeads.add(head)
   }
 
-  /** @returns what is wrong with this event */
+  /** Records a head notification, and returns a description of the violation, if any. */
   takeHead(head: BuiltBlock): string | undefined {
     const last = this.#lastHead
     this.#lastHead = head
     this.#toldHeads.add(head)
     this.#dueHeads.delete(head)
     // An ancestor may follow: the served head steps down if the chain returns to it from another branch.
-    return head === last ? `a subscriber heard twice of the head ${describe(head)}` : undefined
+    return head === last ? `a subscriber was notified twice of head ${describe(head)}` : undefined
   }
 
-  /** @returns what is wrong with this event */
+  /** Records a log notification, and returns a description of the violation, if any. */
   take(block: BuiltBlock, { logIndex, removed }: Log): string | undefined {
     const event = `log ${Number(logIndex)} of ${describe(block)}, ${removed ? 'removed' : 'new'}`
-    if (this.#has(block) !== removed) return `a subscriber heard twice, or too late, of ${event}`
+    if (this.#has(block) !== removed)
+      return `a subscriber received a duplicate or late notification of ${event}`
     if (Number(logIndex) !== this.#nextIndex++) return `a subscriber missed a log before ${event}`
     if (this.#nextIndex < logCount(block)) return undefined
     this.#told.set(block, !removed)
@@ -112,19 +113,20 @@ class Subscriber {
     return undefined
   }
 
-  /** The first block whose events are missing at this head. */
+  /** Describes the first notification that is missing at this head, if any. */
   missing(head: BuiltBlock): string | undefined {
     const [due = head === this.#lastHead ? undefined : head] = this.#dueHeads
-    if (due !== undefined) return `a subscriber never heard of the head ${describe(due)}`
+    if (due !== undefined) return `a subscriber was never notified of head ${describe(due)}`
     for (let block: BuiltBlock | undefined = head; block !== undefined; block = block.parent) {
-      if (logCount(block) > 0 && !this.#has(block)) return `a subscriber never heard of ${describe(block)}`
+      if (logCount(block) > 0 && !this.#has(block))
+        return `a subscriber never received the logs of ${describe(block)}`
       if (isOn(this.#from, block)) break
     }
     const known = [...this.#told.keys()]
     for (let block: BuiltBlock | undefined = this.#from; block && !isOn(head, block); block = block.parent)
       if (logCount(block) > 0) known.push(block)
     const gone = known.find((block) => this.#has(block) && !isOn(head, block))
-    return gone && `a subscriber never heard that ${describe(gone)} is gone`
+    return gone && `a subscriber was never notified that the logs of ${describe(gone)} were removed`
   }
 
   #has(block: BuiltBlock): boolean {

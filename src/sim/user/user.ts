@@ -1,6 +1,6 @@
 /**
- * A user of the gateway. It sends one batch after another, remembers the blocks in the answers, and asks
- * about those too.
+ * Simulated user of the gateway. It sends random JSON-RPC batches in a loop, remembers the blocks in the
+ * responses, and queries those blocks too.
  */
 import { messageOf } from '#lib/fault.ts'
 import { fromUtf8, toHex } from '#lib/bytes.ts'
@@ -15,21 +15,21 @@ import { asText, type Exchange, itemsOf, type Place, type Question } from './exc
 
 export interface UserParts {
   readonly network: Network
-  /** They are asked in turn. */
+  /** Gateways to send requests to, in round-robin order. */
   readonly gateways: readonly string[]
   readonly block: (hash: string) => BuiltBlock | undefined
   /**
-   * The newest block, which some clients may not know yet. The user asks about its transactions, as it would
-   * about its own.
+   * Returns the newest block, which some execution clients may not have yet. The user queries its
+   * transactions as if it had sent them.
    */
   readonly newest: () => BuiltBlock
   readonly nowMs: () => number
   readonly told: (exchange: Exchange) => void
-  /** Milliseconds between an answer and the next request. */
+  /** Range of the think time between a response and the next request, in milliseconds. */
   readonly thinkMs: { readonly min: number; readonly max: number }
-  /** Set if every replica can answer eth_getProof, or asks a client. */
+  /** True if every replica can serve eth_getProof or forward it to an execution client. */
   readonly asksForProofs: boolean
-  /** Set where replicas may not have the code of the contract. */
+  /** True if replicas may not have the contract's code locally. */
   readonly asksForCode: boolean
 }
 
@@ -67,7 +67,9 @@ export function userProgram(parts: UserParts): Program {
   }
 }
 
-/** Sometimes the request demands a minimum block: the newest one that the user has seen. */
+/**
+ * Returns the request's minimum block: occasionally the newest block that the user has seen, and otherwise 0.
+ */
 function minBlockOf(random: Prng, shown: readonly BuiltBlock[]): number {
   return shown.length > 0 && random.chance(0.2) ? (shown.at(-1) as BuiltBlock).number : 0
 }
@@ -90,8 +92,8 @@ function draw(random: Prng, shown: readonly BuiltBlock[], newest: BuiltBlock): Q
   if (sent !== undefined && random.chance(0.2))
     questions.push({ kind: random.pick(['receipt', 'transaction'] as const), transaction: toHex(sent.hash) })
   if (random.chance(0.05)) questions.push({ kind: 'pending', address: account() })
-  // This transaction is in a block already. The gateway either finds it there or keeps sending it to every
-  // client.
+  // This transaction is already in a block. The gateway either finds it there or keeps rebroadcasting it to
+  // every execution client.
   if (sent !== undefined && random.chance(0.08))
     questions.push({ kind: 'send', raw: toHex(sent.raw), transaction: toHex(sent.hash) })
   if (shown.length > 0 && random.chance(0.7)) questions.push(about(random.pick(shown), random, stateAt))
@@ -104,8 +106,8 @@ function draw(random: Prng, shown: readonly BuiltBlock[], newest: BuiltBlock): Q
 }
 
 /**
- * Asks for a proof of a sending account or of one slot of the contract, at a block that the user has seen or
- * at the latest.
+ * Draws a proof query for a sender account or one contract slot, at the latest block or at one that the user
+ * has seen.
  */
 function proof(random: Prng, shown: readonly BuiltBlock[]): Question {
   const block = shown.length > 0 && random.chance(0.6) ? random.pick(shown) : undefined

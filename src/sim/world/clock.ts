@@ -1,4 +1,7 @@
-/** The Clock port of one life. Its rate and its wall clock may differ from the simulated time. */
+/**
+ * Simulated `Clock` of one process incarnation. Its rate and its wall time may deviate from the simulation's
+ * global time.
+ */
 import type { Clock } from '#io/clock.ts'
 import type { Life } from './life.ts'
 import type { World } from './world.ts'

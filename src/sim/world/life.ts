@@ -1,6 +1,6 @@
 /**
- * One run of a program, from start to end, as the program and its ports see it. After its process is killed,
- * no code of this life is called again.
+ * An incarnation is one run of a simulated process, from start to exit. It gives the program its clock,
+ * logger, randomness and timers. Once the process is killed, no code of that incarnation runs again.
  */
 import type { Prng } from '#lib/prng.ts'
 import type { Clock } from '#io/clock.ts'
@@ -10,7 +10,7 @@ import type { Owner, Scheduled } from './scheduler.ts'
 export interface Life extends Owner {
   /** Name of the process. */
   readonly name: string
-  /** 1 for the first life of the process. */
+  /** Sequence number of this incarnation, starting at 1. */
   readonly number: number
   readonly random: Prng
   readonly clock: Clock
@@ -18,16 +18,16 @@ export interface Life extends Owner {
   /** Aborted when the process is asked to stop. */
   readonly signal: AbortSignal
   isAlive(): boolean
-  /** Runs `fire` after `delayMs` of simulated time. */
+  /** Runs `callback` after `delayMs` of simulated time. */
   after(delayMs: number, fire: () => void): Scheduled
-  /** Runs `cleanup` when this life ends, for any reason. */
+  /** Runs `cleanup` when this incarnation ends, for any reason. */
   onEnd(cleanup: () => void): void
   killAndRestart(why: string): void
-  /** The rate of its clock and the error of its wall clock. */
+  /** Returns the rate of the process's clock and the offset of its wall clock. */
   clockFacts(): ClockFacts
-  /** Undefined if the process was never paused. */
+  /** Returns the most recent pause, or undefined if the process was never paused. */
   lastPause(): { readonly fromMs: number; readonly untilMs: number } | undefined
-  /** Number of armed timers. */
+  /** Returns the number of armed timers. */
   timers(): number
   timerArmed(change: 1 | -1): void
 }
@@ -39,7 +39,7 @@ export interface ClockFacts {
 
 export type Program = (life: Life) => Promise<void>
 
-/** Thrown into the code of a process that is killed inside a call. No code acts on it. */
+/** Thrown to unwind the stack of a process that is killed during a call. No code handles it. */
 export class Killed extends Error {
   override name = 'Killed'
 }

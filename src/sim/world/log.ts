@@ -1,18 +1,21 @@
 /**
- * The Logger port of one life. It writes warnings and errors to the trace, and in a full trace all other
- * lines too.
+ * Simulated `Logger` of one process incarnation. It writes warnings and errors to the trace, and also info
+ * lines if the trace is verbose.
  */
 import type { Fields, Logger } from '#io/logger.ts'
 import type { World } from './world.ts'
 
-/** Messages that production code only logs after a bug or a damaged store. */
+/**
+ * Messages that production code logs only after a bug or store corruption. Logging one is a violation, so
+ * they must match the production text exactly.
+ */
 const NEVER_SAID: readonly string[] = ['a request failed', 'a call failed']
 
 export function createLifeLog(name: string, world: World, isAlive: () => boolean): Logger {
   const say = (level: string, message: string, fields: Fields): void => {
     if (!isAlive()) return
     world.trace.line(name, `${level} ${message}${text(fields)}`)
-    if (NEVER_SAID.includes(message)) world.violate('bug', `${name} says: ${message}${text(fields)}`)
+    if (NEVER_SAID.includes(message)) world.violate('bug', `${name} logged: ${message}${text(fields)}`)
   }
   const logger = (own: Fields): Logger => ({
     error: (message, fields) => say('error', message, { ...own, ...fields }),

@@ -1,4 +1,6 @@
-/** A Meter that counts nothing. No checker needs metrics, and they would take a tenth of a run's time. */
+/**
+ * No-op metrics registry. No checker needs metrics, and recording them would take a tenth of a run's time.
+ */
 import type { ScrapableMeter } from '#io/meter.ts'
 
 export const uncounted: ScrapableMeter = {

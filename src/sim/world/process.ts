@@ -1,8 +1,10 @@
 /**
- * A simulated process. Its program can be started, killed between two turns or inside a commit, paused, and
- * restarted by a supervisor. No code of a killed life is called again: its timers do not fire, and it
- * receives no messages. Calls that it still makes while its stack unwinds have no effect. Disks and stores
- * outlive the process, and the creator of the program keeps them.
+ * Simulated process. Its program can be started, paused, killed between two turns or inside a commit, and
+ * restarted by a supervisor.
+ *
+ * No code of a killed incarnation runs again: its timers do not fire, it receives no messages, and calls made
+ * while its stack unwinds have no effect. Disks and stores outlive the process and are owned by whoever
+ * created the program.
  */
 import { assert } from '#lib/assert.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -13,10 +15,10 @@ import { createLifeLog } from './log.ts'
 import type { SchedulerEvent } from './scheduler.ts'
 import type { World } from './world.ts'
 
-/** Faults that may end a process during a run. The supervisor restarts it. */
+/** Fault codes with which a process may legitimately exit during a run. The supervisor then restarts it. */
 const EXITS: readonly (readonly [process: string, code: string])[] = [
-  // The master restarted while records of its last life were still in transit, so its epoch is taken
-  // (architecture §4).
+  // The master restarted while records of its previous incarnation were still in transit, so its epoch is
+  // already in use (docs/fork-choice.md).
   ['master', 'master/duplicate-id'],
   ['master', 'master/fenced'],
   // The process cannot open its log or create its store, so it has nothing to serve.
@@ -66,11 +68,11 @@ export class SimProcess {
   lives(): number {
     return this.#lives
   }
-  /** The rate of its clock and the error of its wall clock. */
+  /** Returns the rate of the process's clock and the offset of its wall clock. */
   clockFacts(): ClockFacts {
     return { rate: this.#rate, wallOffsetMs: this.#wallOffsetMs }
   }
-  /** Affects only timers that are armed later. */
+  /** Sets the clock's rate and wall offset. Timers that are already armed are unaffected. */
   setClock(rate: number, wallOffsetMs: number): void {
     this.#rate = rate
     this.#wallOffsetMs = wallOffsetMs
@@ -81,26 +83,26 @@ export class SimProcess {
     if (this.#life !== undefined) return
     const life = this.#newLife()
     this.#life = life
-    this.#world.trace.line(this.name, `starts (life ${this.#lives})`)
+    this.#world.trace.line(this.name, `starts (incarnation ${this.#lives})`)
     void this.#run(life)
   }
 
-  /** SIGKILL. The process stays down until `start`. */
+  /** Simulates SIGKILL. The process stays down until `start` is called. */
   kill(why: string): void {
     this.#isWanted = false
     this.#endLife(why)
   }
-  /** SIGKILL, followed by a restart. */
+  /** Simulates SIGKILL, followed by a restart by the supervisor. */
   killAndRestart(why: string): void {
     this.#endLife(why)
     this.#restartSoon()
   }
-  /** SIGTERM: the process can shut down cleanly. */
+  /** Simulates SIGTERM, which lets the process shut down cleanly. */
   stop(): void {
     this.#isWanted = false
     const life = this.#life
     if (life === undefined) return
-    this.#world.trace.line(this.name, 'is asked to stop')
+    this.#world.trace.line(this.name, 'receives SIGTERM')
     life.abort()
     this.#world.scheduler.after(STOP_MS_MAX, undefined, () => {
       if (this.#life === life) this.#endLife('did not stop in time and is killed')
@@ -161,7 +163,7 @@ export class SimProcess {
     }
     if (!life.isAlive()) return
     if (failure !== undefined) this.#judge(failure)
-    this.#endLife(failure === undefined ? 'ends' : `exits: ${messageOf(failure)}`)
+    this.#endLife(failure === undefined ? 'exits cleanly' : `exits: ${messageOf(failure)}`)
     if (this.#isWanted) this.#restartSoon()
   }
 
@@ -172,7 +174,7 @@ export class SimProcess {
     })
   }
 
-  /** A process may only end with a Fault. Any other error is a bug. */
+  /** Reports a bug unless the process exited with one of the expected Fault codes. */
   #judge(failure: unknown): void {
     const code = faultCode(failure)
     if (EXITS.some(([name, known]) => this.name.startsWith(name) && code === known)) return
@@ -183,7 +185,7 @@ export class SimProcess {
   #endLife(why: string): void {
     const life = this.#life
     if (life === undefined) return
-    assert(life.isAlive(), 'a life ends once')
+    assert(life.isAlive(), 'an incarnation must end only once')
     this.#world.trace.line(this.name, why)
     this.#life = undefined
     this.#isPaused = false

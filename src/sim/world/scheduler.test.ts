@@ -3,7 +3,7 @@ import test from 'node:test'
 import fc from 'fast-check'
 import { type Owner, Scheduler, type SchedulerEvent } from './scheduler.ts'
 
-test('events run in order of time, and simultaneous events in order of creation', () => {
+test('Scheduler runs events in time order, and simultaneous events in creation order', () => {
   fc.assert(
     fc.property(fc.array(fc.nat({ max: 20 }), { maxLength: 60 }), (delays) => {
       const scheduler = new Scheduler()
@@ -21,7 +21,7 @@ test('events run in order of time, and simultaneous events in order of creation'
   )
 })
 
-test('cancelled events do not run, and nothing runs after the end time', () => {
+test('Scheduler skips cancelled events and runs nothing after the end time', () => {
   const scheduler = new Scheduler()
   const ran: string[] = []
   scheduler.after(1, undefined, () => ran.push('cancelled')).cancel()
@@ -32,7 +32,7 @@ test('cancelled events do not run, and nothing runs after the end time', () => {
   assert.deepEqual(ran, ['in time'])
 })
 
-test('events of a paused owner run later, in order; events of a dead owner never run', () => {
+test('Scheduler defers the events of a paused owner in order, and drops those of a dead owner', () => {
   const scheduler = new Scheduler()
   const ran: string[] = []
   const held: SchedulerEvent[] = []

@@ -1,8 +1,9 @@
 /**
- * The simulated time: a queue of events, ordered by due time and sequence number. Nothing else decides which
- * event is next. Each turn runs one event. The host then lets all promises settle, in a macrotask of its own,
- * before it asks for the next turn. So a chain of awaits of any length takes no simulated time, as between
- * two turns of a real event loop.
+ * Discrete-event scheduler that defines simulated time. Events are ordered solely by due time and sequence
+ * number, and each turn runs one event.
+ *
+ * The driver runs each turn in its own macrotask, so all promises settle before the next turn. A chain of
+ * awaits of any length therefore takes no simulated time, just as between two turns of a real event loop.
  */
 import { assert } from '#lib/assert.ts'
 
@@ -12,7 +13,10 @@ export interface Scheduled {
 
 /** The owner of an event. It may be dead or paused when the event is due. */
 export interface Owner {
-  /** `run` the event now, `drop` it, or `hold` it. The owner reschedules held events when it resumes. */
+  /**
+   * Returns whether to `run` a due event now, `drop` it, or `hold` it. The owner reschedules held events when
+   * it resumes.
+   */
   fate(): 'run' | 'drop' | 'hold'
   hold(event: SchedulerEvent): void
 }
@@ -25,7 +29,7 @@ export interface SchedulerEvent {
   cancelled: boolean
 }
 
-/** Maximum number of waiting events. More mean that some code schedules events without end. */
+/** Maximum number of pending events. Exceeding it means that some code schedules events without bound. */
 const EVENTS_MAX = 100_000
 
 export class Scheduler {
@@ -37,11 +41,14 @@ export class Scheduler {
   nowMs(): number {
     return this.#nowMs
   }
-  /** Events that have not run and are not cancelled. A cancelled one stays in the heap until it is due. */
+  /**
+   * Returns the number of events that have neither run nor been cancelled. Cancelled events stay in the heap
+   * until due.
+   */
   waiting(): number {
     return this.#heap.reduce((count, { cancelled }) => (cancelled ? count : count + 1), 0)
   }
-  /** Events that have run. */
+  /** Returns the number of events that have run. */
   turns(): number {
     return this.#turns
   }
@@ -57,7 +64,7 @@ export class Scheduler {
     }
   }
 
-  /** Makes a held event due now, after all events that are due already. */
+  /** Reschedules a held event to run now, after all events that are already due. */
   again(held: SchedulerEvent): void {
     if (held.cancelled) return
     this.after(0, held.owner, () => {
@@ -65,7 +72,7 @@ export class Scheduler {
     })
   }
 
-  /** Runs the next event; false when none is left before `untilMs`. */
+  /** Runs the next event. Returns false if none is due by `untilMs`. */
   turn(untilMs: number): boolean {
     for (;;) {
       const event = this.#heap[0]
@@ -78,7 +85,7 @@ export class Scheduler {
         event.owner?.hold(event)
         continue
       }
-      assert(event.dueMs >= this.#nowMs, 'time does not go back')
+      assert(event.dueMs >= this.#nowMs, 'simulated time must not go backwards')
       this.#nowMs = event.dueMs
       this.#turns++
       event.fire()
@@ -88,7 +95,7 @@ export class Scheduler {
 
   #push(event: SchedulerEvent): void {
     const heap = this.#heap
-    assert(heap.length < EVENTS_MAX, 'the simulation has a bounded number of events waiting')
+    assert(heap.length < EVENTS_MAX, 'too many pending events in the simulation')
     let at = heap.length
     heap.push(event)
     while (at > 0) {

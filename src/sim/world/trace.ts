@@ -1,10 +1,13 @@
-/** The events of a run, one line each, with their time. The same seed gives the same trace, byte for byte. */
+/**
+ * Trace of a simulation run: one timestamped line per event. The same seed produces the same trace, byte for
+ * byte.
+ */
 export interface Trace {
   line(who: string, what: string): void
   lines(): readonly string[]
 }
 
-/** Maximum number of lines kept. Later lines add nothing new. */
+/** Maximum number of lines retained. Later lines are dropped. */
 const LINES_MAX = 20_000
 
 export function createTrace(nowMs: () => number): Trace {

@@ -1,4 +1,7 @@
-/** Shared parts of one run: time, randomness, the trace, and the record of the first violation. */
+/**
+ * Shared context of one simulation run: the scheduler, the seeded random generator, the trace, and the first
+ * violation.
+ */
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { Scheduler } from './scheduler.ts'
 import { createTrace, type Trace } from './trace.ts'
@@ -9,7 +12,7 @@ export interface World {
   readonly scheduler: Scheduler
   readonly trace: Trace
   readonly isVerbose: boolean
-  /** The first violation ends the run after its turn. */
+  /** Records a violation. The first one ends the run after the current turn, and later ones are ignored. */
   violate(promised: Promised, message: string): void
   violation(): Violation | undefined
 }

@@ -1,4 +1,7 @@
-/** The blocks of a snapshot are frames without a delta, because every release reads all versions of those. */
+/**
+ * Writes the blocks of a snapshot. They are encoded as frames without a delta, because every release can read
+ * all frame versions.
+ */
 import { makeDelta } from '#chain/delta/delta-builder.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
 import { assert } from '#lib/assert.ts'
@@ -12,12 +15,12 @@ import { encodeFrame } from '#feed/codec/frame.ts'
 import type { LayerParts } from './layers.ts'
 import type { Still } from './still.ts'
 
-/** A last chunk of this size is written again, or frequent snapshots would leave many small ones. */
+/** A last chunk below this size is rewritten. Otherwise frequent snapshots would leave many small chunks. */
 const SMALL_BYTES = CHUNK_BYTES_MAX / 4
 
 /**
- * Adds the store's blocks around the chunks of an earlier snapshot of the same chain. Chunks below a gap that the store
- * cannot fill are left out.
+ * Writes the store's blocks that the chunks of an earlier snapshot of the same chain lack, and returns the
+ * combined run. Chunks below a gap that the store cannot fill are left out.
  */
 export async function writeBlocks(
   { point, read }: Still,

@@ -1,4 +1,7 @@
-/** Writes a state as a layer on the last snapshot. A layer that outgrows half of the one below is merged into it. */
+/**
+ * Writes the state of a snapshot as an incremental layer on top of the previous snapshot. A layer that grows
+ * beyond half the size of the one below is merged into it.
+ */
 import type { Repository } from '#snapshot/repository/repository.ts'
 import { type Step, stepped } from '#snapshot/repository/verify.ts'
 import { bytesOf, type Run } from '#store/chunks/manifest.ts'
@@ -9,12 +12,15 @@ const LAYERS_MAX = 3
 
 export interface LayerParts {
   readonly repository: Repository
-  /** The replica's own chunks, which spare a download. */
+  /** The replica's local chunks, which save a download. */
   readonly base: Repository
   readonly step: Step
 }
 
-/** @param before the base and the layers of the last snapshot; none for a new base */
+/**
+ * Writes `state` and returns the new snapshot's base and layers, bottom first.
+ * @param before the base and layers of the previous snapshot; empty to write a new base
+ */
 export async function writeLayers(
   state: SortedRows,
   before: readonly Run[],
@@ -31,7 +37,7 @@ export async function writeLayers(
   if (bytesOf(layers.flat()) > bytesOf(bottom) / 2)
     return [
       await repository.writeRun(
-        stepped('folding into a new base', near.state([bottom, ...layers]), step),
+        stepped('merging layers into a new base', near.state([bottom, ...layers]), step),
         'none',
       ),
     ]

@@ -1,6 +1,6 @@
 /**
- * The whole state of a live store at one block, in the order of hashed keys. The store's own rows have plain keys, so
- * they are sorted in a scratch store first. Only that step needs the block's history.
+ * Reads the full state of a running store at one block, ordered by hashed key. The store's own rows have
+ * plain keys, so they are first sorted in a scratch database. Only that step needs the block's state history.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { concatBytes } from '#lib/bytes.ts'
@@ -21,7 +21,7 @@ import { moved, type Still } from './still.ts'
 /** Rows read per transaction of the replica's store. */
 const ROWS_MAX = 4_096
 const [PACKS_MAX, CODES_MAX] = [128, 64]
-/** The share of rows that are accounts, as on mainnet. For the estimate only. */
+/** The fraction of rows that are accounts, as on mainnet. Used only to estimate progress. */
 const ACCOUNTS_SHARE = 0.25
 
 type Reads = Pick<KeyValue, 'read'>
@@ -30,14 +30,20 @@ export interface StateParts {
   /** The tables of the store. */
   readonly kv: Reads
   readonly copy: Reads | undefined
-  /** Has the snapshot that the store stands on. */
+  /** Holds the snapshot that the store is based on. */
   readonly base: Repository
   readonly scratch: KeyValue
   readonly step: Step
   readonly rowsMax?: number
 }
 
-/** Returns a function that streams the state. @throws Fault snapshot/* */
+/**
+ * Sorts the store's own rows at block `number` into the scratch database. After that, the store may prune the
+ * block's history.
+ *
+ * @returns a function that streams the full state in order of hashed keys, and can be called repeatedly
+ * @throws Fault snapshot/*
+ */
 export async function readState(
   number: number,
   read: Still['read'],
@@ -48,9 +54,10 @@ export async function readState(
   const layers = mark && (await base.manifest('manifests', mark.id)).layers
   const readKept: Still['read'] = (use) =>
     read((view) => {
-      if (view.historyFrom > number) throw moved(`the replica has pruned the state of block ${number}`)
+      if (view.historyFrom > number) throw moved(`replica has pruned the state of block ${number}`)
       const now = view.baseMark()
-      if (now?.id !== mark?.id || (now?.sweptAt ?? 0) > number) throw moved('the replica has folded its top')
+      if (now?.id !== mark?.id || (now?.sweptAt ?? 0) > number)
+        throw moved('replica has rebased onto another snapshot')
       return use(view)
     })
   await sortTop({ number, hasHoles }, readKept, parts)
@@ -67,7 +74,8 @@ async function sortTop(
   { scratch, step, rowsMax = ROWS_MAX }: StateParts,
 ): Promise<void> {
   const seen = new Set<BlockHash | undefined>()
-  // A store without holes drops the row of a key that a later block deletes. That block's list still names the key.
+  // A full-state store drops the row of a key that a later block deletes. That block's change list still has
+  // the key.
   const nextRows = (view: Snapshot, from: Uint8Array): ReturnType<Snapshot['topRows']> => {
     let later = view.heads.head.number + 1
     while (!hasHoles && later - 1 > number && !seen.has(view.hashAt(later - 1))) later--
@@ -85,7 +93,7 @@ async function sortTop(
     const from: Uint8Array = next
     const share = shareBelow(from.slice(1))
     await step(
-      'reading the replica',
+      "reading the replica's state",
       from[0] === Tag.slot ? ACCOUNTS_SHARE + (1 - ACCOUNTS_SHARE) * share : ACCOUNTS_SHARE * share,
     )
     const page = read((view) => nextRows(view, from))
@@ -102,7 +110,7 @@ async function sortTop(
   }
 }
 
-/** Tagged. */
+/** Returns the keys that a block changed, each prefixed with its tag. */
 export function changedKeys(view: Snapshot, number: number): Uint8Array[] {
   const { accounts, slots } = view.changedBy(number)
   return [
@@ -127,7 +135,7 @@ function* copiedRows(copy: Reads): SortedRows {
   for (let from = FIRST_KEY; !isEnd(from); ) {
     const packed = reading(copy, (tx) => {
       const mark = readMark(tx)
-      if (mark === undefined || !isEnd(mark.next)) throw moved('the replica copies its state again')
+      if (mark === undefined || !isEnd(mark.next)) throw moved('replica has restarted state sync')
       return copiedPacks(tx, mark, { from, packsMax: PACKS_MAX })
     })
     yield rangeIn(packed, from).entries.map((entry) => ({ key: keyOf(entry), value: entry.value }))
@@ -135,7 +143,7 @@ function* copiedRows(copy: Reads): SortedRows {
   }
 }
 
-/** Codes are never removed, so those of later blocks come too. */
+/** Streams all bytecode. Code is never deleted, so this includes that of later blocks. */
 function* codesIn(kv: Reads): SortedRows {
   for (let from: Uint8Array | undefined = FIRST_KEY; from !== undefined; )
     yield reading(kv, (tx) => {

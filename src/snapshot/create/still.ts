@@ -1,4 +1,7 @@
-/** One block of a store that keeps moving. Each read is a short transaction, which first checks that the block still counts. */
+/**
+ * Pins one block of a running store while a snapshot of it is taken. Each read is a short transaction that
+ * first checks that the block is still canonical and that no master has been fenced.
+ */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
 import { decodeState } from '#feed/fork-choice/machine-state.ts'
@@ -12,13 +15,16 @@ import { inSnapshot, type Store } from '#store/store.ts'
 
 export interface Still {
   readonly point: JoinPoint
-  /** @throws Fault snapshot/moved */
+  /**
+   * Runs `read` in a short transaction.
+   * @throws Fault snapshot/moved if the pinned block is no longer valid
+   */
   read<T>(read: (view: Snapshot) => T): T
 }
 
 /**
- * Uses the head, because a store has the feed machine's state only at its head.
- * @throws Fault snapshot/not-now
+ * Pins the store's head, the only block for which the store has the fork-choice state.
+ * @throws Fault snapshot/not-ready
  */
 export function stillOfHead(store: Pick<Store, 'snapshot'>): Still {
   const { point, revision } = inSnapshot(store, (view) => ({
@@ -30,14 +36,15 @@ export function stillOfHead(store: Pick<Store, 'snapshot'>): Still {
     point,
     read: (read) =>
       inSnapshot(store, (view) => {
-        // Each transaction of a large switch leaves whole blocks, so the blocks below the switch can be read.
+        // Each transaction of a large reorg leaves complete blocks, so the blocks below its fork point can be
+        // read.
         const plan = planIn(view)
         if (view.catchingUpTo !== undefined && plan === undefined)
-          throw moved('the replica is between two blocks')
+          throw moved('replica is in the middle of a catch-up batch')
         const willGo = plan !== undefined && branchesAt(plan) < number
-        // A new store cannot undo its first block, not even for a moment.
+        // A new store cannot undo its first block, even briefly.
         if (willGo || view.hashAt(number) !== hash || removedFrame(view, hash) !== undefined)
-          throw moved(`block ${describeBlock(point.header)} was reorganised`)
+          throw moved(`block ${describeBlock(point.header)} was reorged out`)
         if (trustIn(view).revision !== revision) throw moved('a master was fenced')
         return read(view)
       }),
@@ -48,29 +55,31 @@ function pointOf(view: Snapshot): JoinPoint {
   if (view.holds !== 'all')
     throw new Fault(
       'store/part',
-      `a store of --serve ${view.holds} is not whole: take the snapshot of another replica`,
+      `a store with --serve ${view.holds} has only part of the data: take the snapshot from another replica`,
     )
-  if (view.machine() === undefined)
-    throw notNow('the store has not read a feed: give the --datadir of a replica')
-  if (view.catchingUpTo !== undefined) throw notNow('the replica is catching up')
+  if (view.machine() === undefined) throw notNow('store has not read a feed: pass the --datadir of a replica')
+  if (view.catchingUpTo !== undefined) throw notNow('replica is catching up')
   const { dispute, voidFrom } = trustIn(view)
   if (dispute !== undefined || voidFrom !== undefined) throw notNow('masters dispute a block')
   const copied = view.copied()
   if (view.hasHoles && !view.baseMark() && !(copied && isEnd(copied.next)))
-    throw notNow('the replica does not have the whole state: let it finish with --state-sync or --state-from')
+    throw notNow('replica does not have the full state: let state sync finish (--state-sync or --state-from)')
   const point = view.joinPoint()
-  if (point === undefined) throw notNow('the store has too many blocks beside its chain')
+  if (point === undefined) throw notNow('store has too many non-canonical blocks')
   return point
 }
 
+/** Decodes the store's fork-choice state, which includes its fences and disputes. */
 export function trustIn(view: Snapshot) {
   return decodeState(decodeFeedProgress(view.machine() as Uint8Array).machine).state
 }
 
+/** Creates the Fault snapshot/not-ready, which reports why no snapshot can be taken at the moment. */
 export function notNow(why: string): Fault {
-  return new Fault('snapshot/not-now', `no snapshot can be taken now: ${why}`)
+  return new Fault('snapshot/not-now', `cannot take a snapshot now: ${why}`)
 }
 
+/** Creates the Fault snapshot/moved, which reports that the store changed under a snapshot in progress. */
 export function moved(why: string): Fault {
-  return new Fault('snapshot/moved', `the snapshot was given up: ${why}`)
+  return new Fault('snapshot/moved', `snapshot aborted: ${why}`)
 }

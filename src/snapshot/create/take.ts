@@ -1,7 +1,7 @@
 /**
- * Takes a snapshot of a live store. It reads the store's own rows at the head, waits until that block is
- * final, writes what differs from the last snapshot, and reads everything back. Only then does it publish the
- * manifest.
+ * Takes a snapshot of a running store. It reads the store's own rows at the head, waits until that block is
+ * finalized, writes what differs from the previous snapshot, and reads everything back to verify it. Only
+ * then does it publish the manifest.
  */
 import { refOf } from '#chain/block/frame.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -30,16 +30,25 @@ const [HOT_BLOCKS, HOT_CHUNKS_MAX] = [32, 1_024]
 
 export interface TakeParts extends StateParts, LayerParts, VerifyParts {
   readonly store: Pick<Store, 'snapshot'>
-  /** Asks the replica to keep the state of this block and of all later ones. Undefined ends that. */
+  /**
+   * Requests that the replica keep the state of this block and all later ones. Undefined releases the hold.
+   */
   readonly holdHistory: (from: number | undefined) => Promise<void>
-  /** What a master knows of the feed at the point. */
+  /** Returns a master's checkpoint of the feed at the join point. */
   readonly checkpointAt?: ((point: JoinPoint) => Promise<Uint8Array>) | undefined
   readonly lock: Pick<Lock, 'check'>
   readonly clock: Pick<Clock, 'nowMs' | 'wallMs' | 'sleep'>
   readonly log: Logger
 }
 
-/** @param waitMs for the finality of the block @throws Fault snapshot/* */
+/**
+ * Takes, verifies and publishes a snapshot of the store's head, and returns its manifest. Starts over, a
+ * limited number of times, if a reorg, a fence or pruning invalidates the block.
+ *
+ * @param waitMs how long to wait for the block to be finalized
+ * @param dropsBlocks allows a snapshot that lacks old blocks which the previous one has
+ * @throws Fault snapshot/*
+ */
 export async function takeSnapshot(
   { waitMs, dropsBlocks = false }: { readonly waitMs: number; readonly dropsBlocks?: boolean },
   parts: TakeParts,
@@ -54,7 +63,7 @@ export async function takeSnapshot(
       return await publish({ still, state, takenAtMs, dropsBlocks }, parts)
     } catch (thrown) {
       if (faultCode(thrown) !== 'snapshot/moved' || attempt === ATTEMPTS_MAX) throw thrown
-      parts.log.warn('the snapshot begins again', { reason: messageOf(thrown) })
+      parts.log.warn('restarting snapshot', { reason: messageOf(thrown) })
     }
   }
 }
@@ -69,9 +78,9 @@ async function untilFinal({ point, read }: Still, waitMs: number, { clock, step 
   ) {
     if (clock.nowMs() >= untilMs)
       throw notNow(
-        `block ${number} did not become final within --wait. The replica must run, and its chain must go on`,
+        `block ${number} was not finalized within --wait. The replica must be running and its chain must be advancing`,
       )
-    await step(`waiting until block ${number} is final`, 1 - left() / all)
+    await step(`waiting for block ${number} to be finalized`, 1 - left() / all)
   }
 }
 
@@ -88,7 +97,8 @@ async function publish({ still, state, takenAtMs, dropsBlocks }: Taken, parts: T
   const { cluster, chainId, generation, feed } = identity
   const { found, faults } = await repository.list('manifests')
   const last = found.find((one) => one.feed === feed && one.position <= joined.position)
-  // The last snapshot may hold old blocks that the replica lacks, and a pruning would remove them for good.
+  // The previous snapshot may hold old blocks that the replica lacks, and pruning would delete them
+  // permanently.
   const away = faults.find(({ code }) => code === 'snapshot/storage')
   if (last === undefined && away !== undefined && !dropsBlocks) throw away
   const checkpoint = await parts.checkpointAt?.(still.point)
@@ -114,32 +124,40 @@ async function publish({ still, state, takenAtMs, dropsBlocks }: Taken, parts: T
   const skipping = await repository.skippingStock()
   const draft = await writeOn(last ?? { layers: [], blocks: [] }, skipping).catch(async (thrown: unknown) => {
     if (faultCode(thrown) !== 'snapshot/damaged') throw thrown
-    parts.log.warn('a chunk is damaged: this snapshot gets a new base', { reason: messageOf(thrown) })
+    parts.log.warn('found a damaged chunk: writing a new base for this snapshot', {
+      reason: messageOf(thrown),
+    })
     return writeOn({ layers: [], blocks: await readable(last?.blocks ?? [], parts) }, repository)
   })
   parts.lock.check()
   return repository.publish('manifests', draft)
 }
 
-/** Prunes would remove the older blocks, and the feed may not have them any more. A rebase ends them in any case. */
+/**
+ * Rejects a snapshot that lacks old blocks of the previous one: pruning would delete them, and the feed may
+ * no longer have them. After a feed gap they are lost in any case.
+ */
 function refuseFewerBlocks(blocks: Run, last: Manifest, { read }: Still): void {
   const [from, had] = [Number(blocks[0]?.first ?? Number.POSITIVE_INFINITY), Number(last.blocks[0]?.first)]
   if (from > had && (read(trustIn).livingFrom ?? 0) <= last.block.number)
     throw notNow(
-      `it would lack blocks from ${had} on, which the last one has. Take it from a replica that has them, or add --drop-old-blocks`,
+      `it would lack blocks from ${had} on, which the previous snapshot has. Take it from a replica that has them, or add --drop-old-blocks`,
     )
 }
 
 async function readable(run: Run, { repository, step }: TakeParts): Promise<Run> {
   const good: Chunk[] = []
   for (const [i, chunk] of run.entries()) {
-    await step('looking for damaged blocks', i / run.length)
+    await step('checking for damaged blocks', i / run.length)
     if (await noting([], repository.get(chunk))) good.push(chunk)
   }
   return good
 }
 
-/** Users read the contracts that blocks write. */
+/**
+ * Ranks the chunks that recent blocks wrote to, because callers mostly read those contracts. A restore
+ * fetches them early.
+ */
 function hotChunks({ read }: Still, layers: readonly Run[]): string[] {
   const finders = layers.map(chunkFinder)
   const uses = new Map<string, number>()

@@ -1,25 +1,33 @@
-/** Which snapshots a feed can be joined at, and how far back the feed reaches in time. */
+/**
+ * Relates snapshots to the feed: checks whether a process can join the feed at a snapshot, and converts
+ * between feed positions and time.
+ */
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 
 const READ_BYTES_MAX = 4 << 20
-/** Enough for some beats of each master. */
+/** Enough to include a few heartbeats from each master. */
 const RECENT_RECORDS = 64
 
-/** Gives the reason why a snapshot cannot be joined; undefined if it can. */
+/** Returns the reason why the feed cannot be joined at a snapshot, or undefined if it can. */
 export type WhyNot = (snapshot: Pick<Manifest, 'feed' | 'position'>) => string | undefined
 
-/** Reads no record, so it does not see a rebase. */
+/**
+ * Creates a join check from the feed's identity and bounds. It reads no records, so it does not detect a gap.
+ */
 export async function judgeByBounds(feed: RecordLog): Promise<WhyNot> {
   const [identity, { first, next }] = [await feed.identity(), await feed.bounds()]
   return (snapshot) => {
-    if (snapshot.feed !== identity || snapshot.position > next) return 'it is of another feed'
-    return snapshot.position < first ? 'the feed has dropped the records after it' : undefined
+    if (snapshot.feed !== identity || snapshot.position > next) return 'it belongs to another feed'
+    return snapshot.position < first ? 'the feed has been trimmed past it' : undefined
   }
 }
 
-/** Reads the feed from the oldest of the snapshots on. A rebase that still lacks votes counts too. */
+/**
+ * Creates a join check for `snapshots` that also detects gaps, by reading the feed from the oldest joinable
+ * one. A `rebase` record that still lacks votes counts as a gap.
+ */
 export async function judgeByRecords(feed: RecordLog, snapshots: readonly Manifest[]): Promise<WhyNot> {
   const [byBounds, { next }] = [await judgeByBounds(feed), await feed.bounds()]
   const from = Math.min(...snapshots.filter((one) => !byBounds(one)).map(({ position }) => position))
@@ -28,13 +36,13 @@ export async function judgeByRecords(feed: RecordLog, snapshots: readonly Manife
     if (decodeRecord(bytes).body.kind === 'rebase') rebasedAt = position
   return (snapshot) =>
     byBounds(snapshot) ??
-    (snapshot.position <= rebasedAt ? 'the feed went on at a newer block after it' : undefined)
+    (snapshot.position <= rebasedAt ? 'the feed skipped to a newer block after it' : undefined)
 }
 
 /**
- * True if the feed has a rebase after the snapshot. The newest beats tell that for the records that their masters
- * had read, which spares reading a day of records. Among the other records each rebase counts, even one that the
- * feed will ignore or that still lacks votes.
+ * Returns true if the feed has a `rebase` record after the snapshot. Recent heartbeats report this for the
+ * records that their masters had read, which saves reading a day of records. Among the remaining records
+ * every `rebase` counts, even one that fork choice will ignore or that still lacks votes.
  * @throws Fault feed/too-old
  */
 export async function hasGapAfter(feed: RecordLog, { position, block }: Manifest): Promise<boolean> {
@@ -44,7 +52,7 @@ export async function hasGapAfter(feed: RecordLog, { position, block }: Manifest
     const { body } = decodeRecord(bytes)
     if (body.kind !== 'beat' || body.livingFrom === undefined) continue
     if (body.livingFrom > block.number) return true
-    // Not the beat's own position: its master may not have read a rebase that stands before it.
+    // Not the heartbeat's own position: its master may not have read a `rebase` record that precedes it.
     toldTo = Math.max(toldTo, body.readTo ?? 0)
   }
   for await (const { bytes } of recordsBetween(feed, toldTo, next))
@@ -52,7 +60,10 @@ export async function hasGapAfter(feed: RecordLog, { position, block }: Manifest
   return false
 }
 
-/** Without the record at `end`. @throws Fault feed/too-old */
+/**
+ * Yields the records from position `from` up to but excluding `end`.
+ * @throws Fault feed/too-old
+ */
 export async function* recordsBetween(feed: RecordLog, from: number, end: number): AsyncGenerator<LogRecord> {
   for (let at = from; at < end; ) {
     const records = (await feed.read(at, { maxBytes: READ_BYTES_MAX })).slice(0, end - at)
@@ -62,7 +73,10 @@ export async function* recordsBetween(feed: RecordLog, from: number, end: number
   }
 }
 
-/** By the clock of its master. A record without a time, as an operator's, takes that of one of the next few. */
+/**
+ * Returns when a record was written, in Unix milliseconds by its master's clock. A record without a
+ * timestamp, such as an operator's, uses that of one of the next few. Undefined if none of them has one.
+ */
 export async function writtenAtMs(feed: RecordLog, position: number): Promise<number | undefined> {
   for (const { bytes } of await feed.read(position, { maxBytes: READ_BYTES_MAX / 4 })) {
     const time = decodeRecord(bytes).writtenAtMs
@@ -72,8 +86,8 @@ export async function writtenAtMs(feed: RecordLog, position: number): Promise<nu
 }
 
 /**
- * The first position that was written at this time or later, by binary search. Records of an import count as
- * old.
+ * Finds the first position written at or after `wallMs` (Unix milliseconds), by binary search. Imported
+ * records count as old.
  */
 export async function positionAt(feed: RecordLog, wallMs: number): Promise<number> {
   let { first: low, next: high } = await feed.bounds()

@@ -1,6 +1,7 @@
 /**
- * Keeps a prune from removing the chunks of a snapshot that has no manifest yet. Each side writes its lock first, and
- * then looks for the other's, so at least one of them gives way. Ages are measured by the storage's clock alone.
+ * The repository lock, which stops a prune from deleting the chunks of a snapshot that has no manifest yet.
+ * Each side writes its lock object first and then lists the others, so at least one of them backs off. Lock
+ * ages are measured by the storage's clock alone.
  */
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -15,11 +16,18 @@ const LIFE_MS = snapshotLimits.snapshotLockTtlMs.value
 const RENEW_EVERY_MS = LIFE_MS / 12
 
 export interface Lock extends AsyncDisposable {
-  /** Call it before each step that needs the lock. @throws Fault snapshot/busy if it may have lapsed at any time */
+  /**
+   * Checks that the lock is still held. Call it before each step that needs the lock.
+   * @throws Fault snapshot/busy if it may have expired at any time
+   */
   check(): void
 }
 
-/** Writers do not exclude each other. @throws Fault snapshot/busy, snapshot/storage */
+/**
+ * Acquires the repository lock and renews it until it is disposed. A `prune` lock is exclusive; `write` locks
+ * do not exclude each other.
+ * @throws Fault snapshot/busy, snapshot/storage
+ */
 export async function lockRepository(
   objects: Objects,
   kind: 'write' | 'prune',
@@ -36,7 +44,7 @@ export async function lockRepository(
   const scope = openScope('lock')
   const release = async (): Promise<void> => {
     await scope.close()
-    await noting([], objects.remove(`locks/${own}`)) // else it lapses
+    await noting([], objects.remove(`locks/${own}`)) // if this fails, the lock expires
   }
   await renew()
   const rival = await findRival(objects, own)
@@ -44,13 +52,13 @@ export async function lockRepository(
     await release()
     throw new Fault(
       'snapshot/busy',
-      `${objects.address} has the lock ${rival}: try again later. The lock of a killed command lapses after ${LIFE_MS / 1_000} s`,
+      `${objects.address} is locked by ${rival}: try again later. The lock of a killed command expires after ${LIFE_MS / 1_000} s`,
     )
   }
   scope.spawn('renew', async (signal) => {
     for (;;) {
       await clock.sleep(RENEW_EVERY_MS, signal)
-      // Not awaited: one write that hangs must not cost the lock.
+      // Not awaited, so that one hanging write cannot make the lock expire.
       scope.spawn('renew once', () => noting([], renew()))
     }
   })
@@ -58,7 +66,7 @@ export async function lockRepository(
     [Symbol.asyncDispose]: release,
     check() {
       if (!isHeld())
-        throw new Fault('snapshot/busy', `the lock of ${objects.address} was not renewed in time: try again`)
+        throw new Fault('snapshot/busy', `lock on ${objects.address} was not renewed in time: try again`)
     },
   }
 }

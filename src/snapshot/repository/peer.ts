@@ -1,6 +1,7 @@
 /**
- * Objects between two processes of a cluster, at the door `state`. A giver admits a few replicas at a time, so that twenty
- * new ones do not share its disk and finish last together. Each that is done gives to the next.
+ * Server and client for transferring snapshot objects between two members, over the `state` service. A server
+ * admits only a few replicas at a time, so that twenty new ones do not share its disk and all finish late.
+ * Each replica that finishes then serves the next.
  */
 import { concatBytes, releaseIfLong } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -19,12 +20,16 @@ export const PEER_DOWNLOADS_MAX = 4
 /** Bytes of a chunk in one response to a peer. */
 export const PIECE_BYTES = 1 << 20
 const NAME = /^(chunks|manifests|clients|locks|trials)(\/\w[\w.-]{0,127})?$/
-/** Each piece renews a slot. */
+/** Download slots. Each piece that a replica fetches renews its slot. */
 const SLOTS = { count: PEER_DOWNLOADS_MAX, holdMs: 10_000 }
 const TAKER_CHARACTERS_MAX = 300
-/** A replica does not call a peer again for so long after a failure, so that each chunk does not wait for it. */
+/** After a failure, a replica skips the peer for this long, so that not every chunk waits for it. */
 const COOLDOWN_MS = 4_000
 
+/**
+ * Creates the handlers that let peers list objects and download them in pieces. A replica needs a download
+ * slot for a chunk that is longer than one piece, and gets `isBusy` if none is free.
+ */
 export function giveObjects(
   objects: Objects,
   files: Pick<ObjectFiles, 'read'>,
@@ -54,17 +59,23 @@ export function giveObjects(
 
 function checked(name: string): string {
   if (NAME.test(name)) return name
-  throw new Fault('snapshot/storage', 'a repository has no object with such a name')
+  throw new Fault('snapshot/storage', 'invalid object name for a snapshot repository')
 }
 
 interface PeerParts {
-  /** Opens a connection that ends with its signal. Calls that overlap get one each. */
+  /** Opens a connection that closes when its signal is aborted. Concurrent calls get one each. */
   readonly dial: (signal: AbortSignal) => Promise<AskState>
   readonly clock: Clock
-  /** The name of a replica. Its `get` throws Fault snapshot/no-slot while the peer admits no more. */
+  /**
+   * Set if the caller is a replica. `get` then throws Fault snapshot/no-slot while the peer has no free slot.
+   */
   readonly taker?: string | undefined
 }
 
+/**
+ * Opens a peer's repository as object storage. Connections are pooled, and close when idle or when the signal
+ * is aborted. The methods throw Fault snapshot/storage if the peer fails.
+ */
 export function peerObjects(
   address: string,
   { dial, clock, taker = '' }: PeerParts,
@@ -94,7 +105,7 @@ export function peerObjects(
       end.abort()
       if (!(cause instanceof Fault)) throw cause
       if (old !== undefined && cause.code === 'net/lost') return call(work) // the peer may have restarted
-      const why = `${address} cannot be used: ${cause.message}`
+      const why = `cannot access ${address}: ${cause.message}`
       const fault = new Fault('snapshot/storage', why, { address }, { cause })
       if (taker !== '') away = { fault, untilMs: clock.nowMs() + COOLDOWN_MS }
       throw fault
@@ -108,14 +119,19 @@ export function peerObjects(
     async get(name) {
       const content = await call((ask) => getInPieces({ name, taker }, ask))
       if (content !== 'busy') return content
-      throw new Fault('snapshot/no-slot', `${address} gives chunks to ${SLOTS.count} other replicas`)
+      throw new Fault(
+        'snapshot/no-slot',
+        `${address} is already serving chunks to ${SLOTS.count} other replicas`,
+      )
     },
     put: readOnly,
     remove: readOnly,
   }
 }
 
-/** No object is empty. */
+/**
+ * Downloads an object piece by piece. No object is empty, so an empty response means that it does not exist.
+ */
 async function getInPieces(
   { name, taker }: { readonly name: string; readonly taker: string },
   ask: AskState,

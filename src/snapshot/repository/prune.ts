@@ -1,6 +1,7 @@
 /**
- * Removes old snapshots, and then the chunks that no manifest names. A feed that can be joined at a snapshot can also be
- * joined at each later one. So keeping the newest whole ones of each feed is the guard, and the feed need not be asked.
+ * Prunes a repository: deletes old snapshots, and then the chunks that no manifest references. A feed that
+ * can be joined at a snapshot can also be joined at every later one, so it is enough to keep the newest
+ * complete snapshots of each feed, without querying the feed.
  */
 import { Fault } from '#lib/fault.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
@@ -9,14 +10,21 @@ import type { Lock } from './lock.ts'
 import { type ClientCopy, inParallel, type Repository } from './repository.ts'
 
 export interface PruneOptions {
-  /** At least 1. */
+  /** How many complete snapshots to keep. At least 1. */
   readonly keep: number
   readonly dropClient?: string | undefined
-  /** This generation's snapshots are removed in each cluster that has a whole snapshot of a later one. */
+  /** Deletes this generation's snapshots in each cluster that has a complete snapshot of a later one. */
   readonly dropGeneration?: number | undefined
 }
 
-/** @throws Fault snapshot/* */
+/**
+ * Deletes all but the newest `keep` complete snapshots of each feed and backups of each client, along with
+ * unreferenced chunks. The newest `keep` snapshots with a master's checkpoint are kept too. Deletes nothing
+ * if any manifest is unreadable.
+ *
+ * @returns the numbers of objects removed (excluding chunks) and kept, and the bytes of chunks freed
+ * @throws Fault snapshot/*
+ */
 export async function prune(
   repository: Repository,
   options: PruneOptions,
@@ -25,7 +33,7 @@ export async function prune(
   const [snapshots, clients] = [await repository.list('manifests'), await repository.list('clients')]
   const [fault] = [...snapshots.faults, ...clients.faults]
   if (fault !== undefined)
-    throw new Fault(fault.code, `nothing is pruned until that is mended or removed: ${fault.message}`)
+    throw new Fault(fault.code, `cannot prune until this is repaired or removed: ${fault.message}`)
   const isThere = await repository.stock()
   const keptSnapshots = snapshotsToKeep(snapshots.found, options, isThere)
   const keptClients = [
@@ -48,7 +56,10 @@ export async function prune(
   return { removed: old.length, kept: keptSnapshots.length + keptClients.length, freedBytes }
 }
 
-/** A folder writes each object as `NAME.UUID` first, and a kill leaves that file. */
+/**
+ * Lists leftover temporary files. Directory storage first writes each object as `NAME.UUID`, which a kill
+ * leaves behind.
+ */
 async function unfinishedWrites({ first }: Repository): Promise<string[]> {
   const names: string[] = []
   for (const folder of ['manifests', 'clients', 'trials'])
@@ -81,17 +92,18 @@ function snapshotsToKeep(
   return [...new Set(kept)]
 }
 
-/** Up to the `count`th whole one. */
+/** Returns the entries up to and including the `count`th complete one. */
 function newest<T>(all: readonly T[], count: number, isWhole: (one: T) => boolean): readonly T[] {
   const last = all.filter(isWhole)[count - 1]
   return last === undefined ? all : all.slice(0, all.indexOf(last) + 1)
 }
 
+/** Lists the blobs of all files in an execution client's backup. */
 export function blobsOfClient({ files }: Pick<ClientCopy, 'files'>): Blob[] {
   return files.flatMap(({ blobs }) => blobs)
 }
 
-/** Also removes unfinished writes. Returns the freed bytes. */
+/** Deletes the chunks that are not in `used`, including unfinished writes. Returns the bytes freed. */
 export async function removeOtherChunks(
   { first }: Repository,
   used: readonly Blob[],

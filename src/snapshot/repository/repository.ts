@@ -1,6 +1,7 @@
 /**
- * Snapshots as objects: `chunks/HASH` and `manifests/ID`. Each object is checked against its name when it is read. A
- * manifest is written last, so a snapshot is there whole or not at all.
+ * The snapshot repository: content-addressed objects named `chunks/HASH` and `manifests/ID`, in one or more
+ * storage locations. Each object is verified against its name when it is read. The manifest is written last,
+ * so a snapshot appears atomically.
  */
 import { Fault } from '#lib/fault.ts'
 import type { Row } from '#io/storage/key-value.ts'
@@ -12,7 +13,7 @@ import { overlay, type SortedRows, withoutRemoved } from '#store/chunks/sorted-r
 
 /** Chunks that a process fetches concurrently. Those that reads have missed go first. */
 const FETCH_CONCURRENCY = 4
-/** Other names are those of unfinished writes. */
+/** Matches the name of a finished object. Other names belong to unfinished writes. */
 const HASH = /^[0-9a-f]{64}$/
 
 export interface Hashing {
@@ -21,12 +22,12 @@ export interface Hashing {
   readonly chunkBytesMax?: number
 }
 
-/** The files of an execution client after a clean stop. */
+/** A backup of an execution client's files, taken after a clean shutdown. */
 export interface ClientCopy {
   readonly id: string
   readonly name: string
   readonly takenAtMs: number
-  /** Just before the stop, if the client was asked. `atMs` is the block's time. */
+  /** The client's head just before the shutdown, if it was queried. `atMs` is the block's timestamp. */
   readonly head?: { readonly chainId: string; readonly number: number; readonly atMs: number } | undefined
   readonly files: readonly { readonly path: string; readonly mode: number; readonly blobs: readonly Blob[] }[]
 }
@@ -36,19 +37,31 @@ interface Kinds {
   readonly clients: ClientCopy
 }
 
-/** A replica's places. Members of the overlay come and go, and a peer may admit no more replicas. */
+/**
+ * A replica's storage locations, which change as gossip members join and leave. A peer may also have no free
+ * slot.
+ */
 export interface ChangingPlaces {
   readonly now: () => readonly Objects[]
-  /** Waits before busy peers are asked again. False if a read that has paused so often must fail. */
+  /**
+   * Waits before busy peers are retried. Returns false if a read that has paused this many times must fail.
+   */
   readonly pause?: ((pauses: number) => Promise<boolean>) | undefined
 }
 
+/**
+ * Reads and writes the chunks and manifests of snapshots. A read tries each location in order until one
+ * returns an intact object; writes go to the first location.
+ */
 export class Repository {
   readonly #places: ChangingPlaces
   readonly #hashing: Hashing
   readonly #isThere: ((blob: Blob) => boolean) | undefined
 
-  /** @param places are read in this order. Only the first one is written. */
+  /**
+   * @param locations read in this order; only the first is written
+   * @param isStored identifies chunks that need not be written again
+   */
   constructor(
     places: readonly Objects[] | ChangingPlaces,
     hashing: Hashing,
@@ -67,18 +80,24 @@ export class Repository {
     return this.places[0] as Objects
   }
 
-  /** Asks the other repository for what this one cannot give. */
+  /** Returns a repository that reads from this one and falls back to `other`. */
   before(other: Repository): Repository {
     const now = () => [...this.places, ...other.places]
     return new Repository({ now, pause: other.#places.pause }, this.#hashing)
   }
 
-  /** The same repository, which writes no chunk that it has now. Such a chunk may be damaged, so read it back. */
+  /**
+   * Returns the same repository, except that it skips writing the chunks that it has now. Such a chunk may be
+   * damaged, so read it back.
+   */
   async skippingStock(): Promise<Repository> {
     return new Repository(this.#places, this.#hashing, await this.stock())
   }
 
-  /** Newest first. `faults` has one for each place and each manifest that cannot be read. */
+  /**
+   * Lists the manifests, newest first. `faults` has an entry for each location and each manifest that cannot
+   * be read.
+   */
   async list<K extends keyof Kinds>(kind: K): Promise<{ found: Kinds[K][]; faults: Fault[] }> {
     const [found, faults, ids] = [[] as Kinds[K][], [] as Fault[], new Set<string>()]
     for (const place of this.places)
@@ -88,12 +107,15 @@ export class Repository {
       const manifest = await noting(faults, this.manifest(kind, id))
       if (manifest !== undefined) found.push(manifest)
     }
-    // Blocks first, because the clocks of two machines may differ.
+    // Sort by block number first, because the clocks of two machines may differ.
     const numberOf = (one: Manifest | ClientCopy): number => ('block' in one ? one.block.number : 0)
     return { found: found.sort((a, b) => numberOf(b) - numberOf(a) || b.takenAtMs - a.takenAtMs), faults }
   }
 
-  /** @throws Fault snapshot/damaged, snapshot/schema, snapshot/storage */
+  /**
+   * Reads and verifies a manifest.
+   * @throws Fault snapshot/damaged, snapshot/schema, snapshot/storage
+   */
   manifest<K extends keyof Kinds>(kind: K, id: string): Promise<Kinds[K]> {
     return this.#read(`${kind}/${id}`, async (bytes) => decodeManifest<Kinds[K]>(id, bytes))
   }
@@ -104,22 +126,28 @@ export class Repository {
     return this.manifest(kind, id)
   }
 
-  /** @throws Fault snapshot/damaged, snapshot/storage */
+  /**
+   * Reads a chunk and verifies its hash.
+   * @throws Fault snapshot/damaged, snapshot/storage
+   */
   get({ hash }: Pick<Blob, 'hash'>): Promise<Uint8Array> {
     return this.#read(chunkName(hash), async (bytes, { address }) => {
       if ((await this.#hashing.sha256(bytes)) === hash) return bytes
-      throw new Fault('snapshot/damaged', `the chunk ${hash} in ${address} has another hash`, { hash })
+      throw new Fault('snapshot/damaged', `chunk ${hash} in ${address} does not match its hash`, { hash })
     })
   }
 
-  /** @param isThere skips the write */
+  /** Stores a chunk under its hash, unless `isStored` returns true for it. */
   async put(bytes: Uint8Array, isThere = this.#isThere): Promise<Blob> {
     const blob = { hash: await this.#hashing.sha256(bytes), bytes: bytes.length }
     if (!isThere?.(blob)) await this.first.put(chunkName(blob.hash), bytes)
     return blob
   }
 
-  /** Tells which chunks the places have now, by name and size. With `faults`, a place that is away has none. */
+  /**
+   * Lists the chunks in all locations, and returns a membership test by name and size. With `faults`, an
+   * unreachable location counts as empty.
+   */
   async stock(faults?: Fault[]): Promise<(blob: Blob) => boolean> {
     const lists = this.places.map((place) =>
       faults ? noting(faults, place.list('chunks')) : place.list('chunks'),
@@ -134,19 +162,19 @@ export class Repository {
     return this.#hashing.sha256(bytes)
   }
 
-  /** Fetches one chunk ahead. */
+  /** Streams the rows of a run, prefetching one chunk. */
   async *rows(run: Run): AsyncGenerator<Row[]> {
     let ahead: Promise<Uint8Array> | undefined
     for (const [i, chunk] of run.entries()) {
       const content = await (ahead ?? this.get(chunk))
       const next = run[i + 1]
       ahead = next && this.get(next)
-      ahead?.catch(() => {}) // thrown when its turn comes
+      ahead?.catch(() => {}) // rethrown when it is awaited
       yield* rowsOfChunk(chunk, content, this.#hashing.checksum)
     }
   }
 
-  /** The state that a base and its layers make together. */
+  /** Streams the state that results from merging a base with its layers. */
   state(layers: readonly Run[]): SortedRows {
     return withoutRemoved(overlay(layers.map((run) => this.rows(run))))
   }
@@ -170,7 +198,7 @@ export class Repository {
 
   async #read<T>(name: string, check: (bytes: Uint8Array, place: Objects) => Promise<T>): Promise<T> {
     if (!HASH.test(name.slice(name.indexOf('/') + 1)))
-      throw new Fault('snapshot/damaged', `${name} is no hash`)
+      throw new Fault('snapshot/damaged', `object name ${name} is not a hash`)
     for (let pauses = 0; ; pauses++) {
       const [faults, { places }] = [[] as Fault[], this]
       for (const place of places) {
@@ -182,12 +210,15 @@ export class Repository {
       if (busy && (await this.#places.pause?.(pauses))) continue
       const where =
         places.map(({ address }) => address).join(', ') || 'this replica, which has no --snapshots'
-      throw busy ?? faults[0] ?? new Fault('snapshot/damaged', `${name} is missing in ${where}`, { name })
+      throw busy ?? faults[0] ?? new Fault('snapshot/damaged', `${name} is missing from ${where}`, { name })
     }
   }
 }
 
-/** Undefined after a Fault, which is added to `faults`. */
+/**
+ * Awaits `work`. If it throws a Fault, appends that to `faults` and returns undefined. Other errors
+ * propagate.
+ */
 export async function noting<T>(faults: Fault[], work: Promise<T>): Promise<T | undefined> {
   try {
     return await work
@@ -198,7 +229,10 @@ export async function noting<T>(faults: Fault[], work: Promise<T>): Promise<T | 
   }
 }
 
-/** Works on a few items at a time. After the first failure no further one begins. */
+/**
+ * Runs `work` on each item with bounded concurrency. After the first failure it starts no more items, waits
+ * for the running ones, and throws that failure.
+ */
 export async function inParallel<T>(items: Iterable<T>, work: (item: T) => Promise<unknown>): Promise<void> {
   const left = items[Symbol.iterator]()
   const failures: unknown[] = []

@@ -1,4 +1,7 @@
-/** Reads a whole snapshot back: the hash of every chunk, the roots and parents of its blocks, and the state root in one pass. */
+/**
+ * Verifies a snapshot by reading all of it back: the hash of every chunk, the roots and parent hashes of its
+ * blocks, and, in one pass, the state root.
+ */
 import { type BlockHash, sameBlock } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -15,7 +18,11 @@ import { decodeFrame } from '#feed/codec/frame.ts'
 import { notAsCommitted } from '#feed/codec/frame-check.ts'
 import type { Repository } from './repository.ts'
 
-/** Awaited between the steps of long work. It shows progress, pauses, and throws to stop the work. @param share 0 to 1 */
+/**
+ * Progress callback, awaited between the steps of a long task. It may report progress, pause, or throw to
+ * cancel the task.
+ * @param share the fraction that is done, 0 to 1
+ */
 export type Step = (what: string, share: number) => Promise<void>
 
 export interface VerifyParts {
@@ -25,7 +32,10 @@ export interface VerifyParts {
 }
 
 /**
- * @param proven chunks whose blocks were checked before. Only their hashes and their ends are checked again.
+ * Verifies a snapshot's join point, blocks and state root, and returns the counts of its state rows.
+ *
+ * @param proven chunks whose blocks were verified earlier. Only their hashes and their first and last blocks
+ *   are checked again.
  * @throws Fault snapshot/damaged, snapshot/unproven, snapshot/storage
  */
 export async function verify(
@@ -37,7 +47,7 @@ export async function verify(
   const { header, joined, identity } = decodeJoinPoint(await repository.get(manifest.joinPoint))
   const isSamePlace = joined.position === manifest.position && identity.feed === manifest.feed
   if (!sameBlock(header, manifest.block) || toHex(header.stateRoot) !== manifest.stateRoot || !isSamePlace)
-    throw new Fault('snapshot/unproven', 'the manifest and its join point are of different blocks')
+    throw new Fault('snapshot/unproven', 'manifest and its join point refer to different blocks')
   if (manifest.checkpoint) await repository.get(manifest.checkpoint)
   await verifyBlocks(manifest, new Set(proven), parts)
   return proveRows(stepped('verifying the state', repository.state(manifest.layers), step), manifest)
@@ -62,19 +72,22 @@ async function verifyBlocks(
             : provenHash(decodeFrame(value, compress, 'covered'), number, parent)
       }
   if (blocks.length > 0 && parent !== block.hash)
-    throw new Fault('snapshot/unproven', `the blocks do not end with block ${block.number}`)
+    throw new Fault('snapshot/unproven', `snapshot's blocks do not end at block ${block.number}`)
 }
 
 function provenHash(frame: Frame, number: number, parent: BlockHash | undefined): BlockHash {
   const { header } = frame.block
   const isLinked = header.number === number && header.parentHash === (parent ?? header.parentHash)
-  // A store makes the body of block 0 itself.
+  // A store generates the body of block 0 itself.
   const why = isLinked ? number > 0 && notAsCommitted(frame) : 'it does not follow the block before it'
-  if (why) throw new Fault('snapshot/unproven', `block ${number} is wrong: ${why}`)
+  if (why) throw new Fault('snapshot/unproven', `block ${number} is invalid: ${why}`)
   return header.hash
 }
 
-/** For rows with hashed keys. */
+/**
+ * Passes a stream of rows through, and calls `step` before each batch. The keys must be hashes, because
+ * progress is derived from them.
+ */
 export async function* stepped(what: string, stream: SortedRows, step: Step): SortedRows {
   for await (const rows of stream) {
     if (rows[0] !== undefined) await step(what, shareBelow(rows[0].key))

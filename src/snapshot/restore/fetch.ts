@@ -1,4 +1,7 @@
-/** Brings the chunks of a snapshot into a replica's own folder. A chunk is there whole or not at all, so a kill costs only those under way. */
+/**
+ * Downloads the chunks of a snapshot into a replica's local directory. Each chunk is written atomically, so a
+ * kill loses only those in flight.
+ */
 import { releaseIfLong } from '#lib/bytes.ts'
 import type { Fault } from '#lib/fault.ts'
 import { inParallel, type Repository } from '#snapshot/repository/repository.ts'
@@ -9,12 +12,16 @@ import { blobsOf, bytesOf, chunkName, type Manifest } from '#store/chunks/manife
 export interface FetchParts {
   readonly repository: Repository
   readonly base: Repository
-  /** Names of chunks that reads have missed. Each is removed when it has come. */
+  /** Names of chunks that reads have missed. They are fetched first, and each is removed when it arrives. */
   readonly wanted?: Set<string>
   readonly step: Step
 }
 
-/** One damaged chunk does not keep the others back. @throws Fault snapshot/damaged, snapshot/storage */
+/**
+ * Downloads the snapshot's chunks that `base` lacks, several at a time. A damaged chunk does not block the
+ * others: its Fault is thrown at the end.
+ * @throws Fault snapshot/damaged, snapshot/storage
+ */
 export async function fetchChunks(
   manifest: Manifest,
   { repository, base, wanted = new Set(), step }: FetchParts,
@@ -48,7 +55,10 @@ export async function fetchChunks(
   if (damage !== undefined) throw damage
 }
 
-/** The newest blocks, the hot chunks, the layers from the top, and then older blocks. */
+/**
+ * Orders the chunks by priority: the join point, the newest blocks, the hot chunks, the layers from newest to
+ * oldest, and then older blocks.
+ */
 function inOrder(manifest: Manifest): Blob[] {
   const { hot, layers, blocks, joinPoint } = manifest
   const byHash = new Map(blobsOf(manifest).map((blob) => [blob.hash, blob]))

@@ -1,4 +1,8 @@
-/** The applier's part in snapshots, in short transactions between new blocks: it folds the top, and stores the snapshot's blocks. */
+/**
+ * Rebases the store onto a newer snapshot: makes the snapshot its base layer, drops the rows of the local
+ * layer that the snapshot covers, and stores the snapshot's blocks. It runs on the applier's thread, in short
+ * transactions between new blocks.
+ */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -21,7 +25,7 @@ const SWEEP_MS = 2
 
 export interface BlockParts {
   readonly store: Pick<Store, 'snapshot'>
-  /** False if the store cannot be written now. */
+  /** Commits a change. Returns false if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
   readonly base: Repository
   readonly compress: Compress
@@ -30,14 +34,20 @@ export interface BlockParts {
 
 export interface FoldParts extends BlockParts {
   readonly chunks: (id: string) => ReadKey
-  /** Tells the keeper of the chunks (keep-base.ts). */
+  /** Requests a chunk from the chunk fetcher (keep-base.ts). */
   readonly wanted: (name: string) => void
-  /** While a snapshot of this store is taken: it reads the top first, and then only the base. */
+  /**
+   * Returns which layer is held while a snapshot of this store is taken: first the local layer, then only the
+   * base.
+   */
   readonly held: () => 'top' | 'base' | undefined
   readonly log: Logger
 }
 
-/** Its state root was verified, so any feed's snapshot of a block of this chain will do. */
+/**
+ * Checks whether the store can rebase onto a snapshot. Its state root was verified, so a snapshot from any
+ * feed will do if its block is on this chain.
+ */
 export function canFoldInto(
   { block, hasPlainKeys }: Pick<Manifest, 'block' | 'hasPlainKeys'>,
   view: Snapshot,
@@ -53,11 +63,15 @@ export function canFoldInto(
   )
 }
 
-/** Runs until the signal is aborted, and then throws its reason. The store must have caught up. */
+/**
+ * Polls the local manifests, rebases the store whenever a suitable snapshot is complete, and stores its
+ * blocks. Retries after a Fault. The store must have caught up.
+ * @throws the signal's reason when it is aborted
+ */
 export async function keepFolding(parts: FoldParts, signal: AbortSignal): Promise<never> {
   const trouble = logTrouble(parts.log, {
-    says: 'the store cannot take in its snapshot now: it is tried again',
-    over: 'the store takes in its snapshot again',
+    says: 'cannot rebase onto snapshot or store its blocks: retrying',
+    over: 'snapshot rebase resumed',
   })
   let own: { readonly files: string; readonly found: readonly Manifest[] } | undefined
   const look = async (): Promise<void> => {
@@ -84,19 +98,21 @@ async function fold(own: readonly Manifest[], parts: FoldParts, signal: AbortSig
   const { store, commit, clock, log, held } = parts
   const next = inSnapshot(store, (view) => own.find((one) => canFoldInto(one, view)))
   if (next !== undefined && held() === undefined && commit((writer) => writer.standOn(next)))
-    log.info('the store stands on a newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
+    log.info('rebasing store onto newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
   const isToSweep = (): boolean => inSnapshot(store, (view) => Boolean(view.baseMark()?.next.length))
   while (held() !== 'top' && isToSweep()) {
     const untilMs = clock.nowMs() + SWEEP_MS
     if (!commit((writer) => writer.sweep(parts.chunks, () => clock.nowMs() < untilMs))) return
-    if (!isToSweep()) log.info('the top is folded into the snapshot')
+    if (!isToSweep()) log.info('rebased store onto snapshot')
     await clock.sleep(2 * SWEEP_MS, signal)
   }
 }
 
 /**
- * Stores the snapshot's blocks below the store's oldest one, newest first. Returns the name of a chunk that it needs
- * and cannot read. @throws Fault snapshot/unproven, store/*
+ * Stores the snapshot's blocks that are older than the store's oldest block, newest first.
+ *
+ * @returns the name of a chunk that it needs but cannot read, or undefined
+ * @throws Fault snapshot/unproven, store/*
  */
 export async function storeBlocks(
   { blocks }: Pick<Manifest, 'blocks'>,
@@ -121,7 +137,7 @@ async function allRows(stream: AsyncIterable<Row[]>): Promise<Map<number, Uint8A
   return frames
 }
 
-/** False if it stored nothing. */
+/** Stores as many blocks as fit in one short transaction. Returns false if it stored none. */
 function prependSome(
   frames: ReadonlyMap<number, Uint8Array>,
   { store, commit, compress, clock }: BlockParts,

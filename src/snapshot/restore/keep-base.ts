@@ -1,6 +1,7 @@
 /**
- * Keeps a replica's own folder of chunks. It completes and repairs the snapshot under the store, fetches a newer one to
- * fold into, and removes the rest. The newer one's manifest comes last, and tells the applier that it is whole (fold.ts).
+ * The chunk fetcher: maintains a replica's local directory of snapshot chunks. It completes and repairs the
+ * store's base snapshot, downloads a newer one to rebase onto, and deletes the rest. The newer snapshot's
+ * manifest is written last, which signals to the applier that it is complete (fold.ts).
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
@@ -17,30 +18,39 @@ import { canFoldInto } from './fold.ts'
 
 const LOOK_EVERY_MS = 250
 const RETRY_MS = 5_000
-/** This long after a fold, no reader uses the old snapshot any more. */
+/** This long after a rebase, no reader uses the old snapshot any more. */
 const READERS_GONE_MS = 5_000
 
 export interface BaseParts {
   readonly store: Pick<Store, 'snapshot'>
   readonly repository: Repository
   readonly base: Repository
-  /** Names of objects that readers could not use. The keeper removes those that it has dealt with. */
+  /**
+   * Names of objects that readers found missing or damaged. The fetcher removes each name once it is handled.
+   */
   readonly wanted: Set<string>
   readonly board: Pick<Board, 'setBase'>
-  /** Told why chunks do not come, and undefined when they do. */
+  /** Called with the reason when chunks cannot be fetched, and with undefined when they can. */
   readonly onStalled: (reason: string | undefined) => void
   readonly clock: Clock
   readonly log: Logger
 }
 
 interface Folding {
-  /** A store with a whole copy of the state fetches no snapshot. */
+  /** If set, a store that has completed state sync fetches no snapshot. */
   readonly keepsCopy: boolean
-  /** Its chunks stay while no place offers it, because its giver may come back. */
+  /**
+   * A partly downloaded snapshot. Its chunks are kept while no location offers it, because its server may
+   * return.
+   */
   begun?: Manifest | undefined
 }
 
-/** Runs until the signal is aborted, and then throws its reason. */
+/**
+ * Keeps the store's base snapshot complete and intact, and checks for a newer one every `rebaseIntervalMs`.
+ * Reports Faults to `onStalled` and retries.
+ * @throws the signal's reason when it is aborted
+ */
 export async function keepBase(
   { rebaseIntervalMs, keepsCopy }: { readonly rebaseIntervalMs: number; readonly keepsCopy: boolean },
   parts: BaseParts,
@@ -58,7 +68,7 @@ export async function keepBase(
     else if (id !== wholeId || wanted.size > 0) {
       await noting(faults, complete(id, parts, signal))
       if (faults.length === 0 && id !== wholeId)
-        parts.log.info('this replica has all chunks of its snapshot', { snapshot: id })
+        parts.log.info('downloaded all chunks of the snapshot', { snapshot: id })
       wholeId = faults.length === 0 ? id : undefined
     }
     if (clock.nowMs() >= lookAtMs) {
@@ -81,7 +91,7 @@ async function complete(id: string, parts: BaseParts, signal: AbortSignal): Prom
   const step = async (_: string, share: number): Promise<void> => {
     signal.throwIfAborted()
     if (inSnapshot(parts.store, (view) => view.baseMark()?.id) !== id)
-      throw new Fault('snapshot/moved', 'the store has left this snapshot')
+      throw new Fault('snapshot/moved', 'store is no longer based on this snapshot')
     start ??= { share, atMs: clock.nowMs() }
     const leftMs =
       share > start.share ? ((clock.nowMs() - start.atMs) * (1 - share)) / (share - start.share) : 0
@@ -92,7 +102,10 @@ async function complete(id: string, parts: BaseParts, signal: AbortSignal): Prom
   if (unmended !== undefined) throw unmended
 }
 
-/** Afterwards `wanted` has only chunks of the snapshot that are not here, or could not be repaired. */
+/**
+ * Fetches damaged chunks again. Afterwards `wanted` has only the snapshot's chunks that are missing or could
+ * not be repaired.
+ */
 async function mendDamaged(
   manifest: Manifest,
   { base, repository, wanted, log }: BaseParts,
@@ -103,12 +116,12 @@ async function mendDamaged(
   for (const name of Array.from(wanted)) {
     const blob = blobs.get(name)
     if (blob !== undefined && !isThere(blob)) continue
-    // Not removed first: until a good copy comes, the other pages still serve.
+    // Do not delete it first: until an intact copy arrives, its other pages can still be read.
     if (blob !== undefined && (await noting([], base.get(blob))) === undefined) {
       const good = await noting(faults, repository.get(blob))
       if (good === undefined) continue
       await base.first.put(name, good)
-      log.warn('a damaged chunk was fetched again: check this disk', { chunk: blob.hash })
+      log.warn('replaced a damaged chunk: check this disk', { chunk: blob.hash })
     }
     wanted.delete(name)
   }
@@ -135,7 +148,7 @@ async function prepareFold(
   if (next === undefined && away !== undefined) throw away
   if (!now.isSteady) return
   const kept = (folding.begun = next ?? (now.isBegunOfUse ? folding.begun : undefined))
-  // Without its manifest, the chunks under the store cannot be told from the others.
+  // Without its manifest, the chunks of the base snapshot cannot be distinguished from the others.
   if (id === undefined || current.length > 0) await keepOnly([...current, ...(kept ? [kept] : [])], base)
   if (next === undefined || own.found.includes(next)) return
   parts.log.info('fetching a newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })

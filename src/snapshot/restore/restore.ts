@@ -1,6 +1,7 @@
 /**
- * Begins a store at a snapshot. Beside a running node that is one transaction: an empty top on the chunks. A cluster that
- * began at the genesis gets all rows into its tables, because its frames and its tries need them there.
+ * Restores a store from a snapshot. In an attached cluster this is one transaction, which puts an empty local
+ * layer on top of the chunks. A cluster that started at genesis imports all rows into its tables, because its
+ * frames and tries need them there.
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
@@ -18,19 +19,25 @@ import { blobsOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 
-/** Per transaction: about 20,000 rows on mainnet. */
+/** Blocks per transaction: about 20,000 rows on mainnet. */
 const BLOCKS_AT_ONCE = 16
 
 export interface RestoreParts {
   readonly kv: KeyValue
   readonly repository: Repository
-  /** The store's own folder of chunks. */
+  /** The store's local directory of chunks. */
   readonly base: Repository
   readonly compress: Compress
   readonly step: Step
 }
 
-/** Replaces all that the store has. @throws Fault snapshot/*, store/* */
+/**
+ * Replaces the entire contents of the store with a snapshot. A snapshot with plain keys is imported in full;
+ * any other becomes the store's base layer, and its chunks are fetched later.
+ *
+ * @param trie whether to build a state trie, which requires plain keys
+ * @throws Fault snapshot/*, store/*
+ */
 export async function restoreStore(
   manifest: Manifest,
   { trie, holds = 'all' }: { readonly trie: boolean; readonly holds?: Snapshot['holds'] },
@@ -50,7 +57,7 @@ export async function restoreStore(
   if (trie)
     throw new Fault(
       'store/no-state',
-      'the snapshot has no plain keys, so no state trie can be kept: leave --trie out',
+      'snapshot has no plain keys, so a state trie cannot be built: omit --trie',
     )
   await parts.base.publish('manifests', manifest)
   beginOnSnapshot(kv, manifest.id, point)
@@ -71,19 +78,21 @@ async function* framesIn(blocks: Run, { repository, compress, step }: RestorePar
 }
 
 export interface Starter {
-  /** How far it has read which feed; undefined if its folder is empty. */
+  /** The feed that the process has read, and its position there. Undefined if its data directory is empty. */
   readonly place: Pick<Manifest, 'feed' | 'position'> | undefined
-  /** No option asks for a snapshot, so the process also starts as usual if none can be read. */
+  /** Set if no option requests a snapshot. The process then starts normally even if none can be read. */
   readonly isOptional?: boolean
-  /** A gap in the feed makes the state of a snapshot void, but not what a master knows of the feed. */
+  /**
+   * What the process needs from a snapshot. A feed gap invalidates its state, but not a master's checkpoint.
+   */
   readonly takes: 'state' | 'checkpoint'
   readonly restore: (snapshot: Manifest) => Promise<void>
 }
 
 /**
- * Restores a starting process that is empty, or whose next record the feed has dropped. Without a snapshot
- * that fits, the process starts as usual.
- * @throws Fault snapshot/* if there may be one that cannot be read
+ * Restores the newest usable snapshot at startup if the process has no data, or if the feed has been trimmed
+ * past its position. If no snapshot fits, the process starts normally.
+ * @throws Fault snapshot/* if a suitable snapshot may exist but cannot be read
  */
 export async function restoreIfNeeded(
   { place, takes, restore, isOptional }: Starter,
@@ -102,30 +111,30 @@ export async function restoreIfNeeded(
   // A store never goes back to an older snapshot, so one that lacks a chunk is the last choice.
   for (const snapshot of new Set([...usable.filter((one) => blobsOf(one).every(isThere)), ...usable])) {
     const facts = { snapshot: snapshot.id, block: describeBlock(snapshot.block) }
-    // A feed that began at the genesis has no gaps, so it is not read.
+    // A feed that started at genesis has no gaps, so it need not be read.
     if (takes === 'state' && !snapshot.hasPlainKeys && (await hasGapAfter(feed, snapshot))) {
       log.warn(
-        'a snapshot is from before a gap in the feed, and is not restored: create a new one at a replica with the whole state',
+        'skipping a snapshot from before a feed gap: create a new one from a replica with the full state',
         facts,
       )
       continue
     }
     log.info(
-      place ? 'the feed has dropped what this folder needs: restoring a snapshot' : 'restoring a snapshot',
+      place ? 'feed has been trimmed past the stored position: restoring a snapshot' : 'restoring a snapshot',
       facts,
     )
     try {
       return await restore(snapshot)
     } catch (thrown) {
       if (faultCode(thrown) !== 'snapshot/damaged') throw thrown
-      log.error('a snapshot is damaged: the one before it is tried', { ...facts, reason: messageOf(thrown) })
+      log.error('snapshot is damaged: trying the previous one', { ...facts, reason: messageOf(thrown) })
       faults.push(thrown as Fault)
     }
   }
   if (faults[0] !== undefined && !isOptional) throw faults[0]
   if (isOptional && found.length + faults.length === 0) return
-  log.warn('there is no snapshot to join this feed at', {
+  log.warn('no snapshot found at which to join this feed', {
     reason: faults[0]?.message,
-    places: repository.places.map(({ address }) => address),
+    locations: repository.places.map(({ address }) => address),
   })
 }

@@ -6,8 +6,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { openFolder } from './folder.ts'
 
-// A test cannot cut the power, so this one watches the call to Node.
-test('an object is flushed to the disk when it is written', async (t) => {
+// A test cannot cut the power, so this one spies on the call to Node.
+test('directory storage flushes each object to disk when it is written', async (t) => {
   const root = await fs.mkdtemp(join(tmpdir(), 'drover-folder-'))
   const { mock } = t.mock.method(fs, 'writeFile')
   syncBuiltinESMExports()

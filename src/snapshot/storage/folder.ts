@@ -1,4 +1,4 @@
-/** Objects as files under a folder. */
+/** Object storage in a local directory, with one file per object. */
 import { randomUUID } from 'node:crypto'
 import { closeSync, existsSync, openSync, readFileSync, readSync } from 'node:fs'
 import { mkdir, open, readdir, rename, rm, stat, statfs, writeFile } from 'node:fs/promises'
@@ -11,13 +11,19 @@ import type { Listed, ObjectFiles, Objects } from '#io/storage/objects.ts'
 const OPEN_FILE_TTL_MS = 2_000
 /** Chunk files that one thread keeps open. */
 const OPEN_FILES_MAX = 256
-/** Small objects are written on a disk that is nearly full too: a prune needs its lock. */
+/**
+ * Objects up to this size are written even if the disk is nearly full, because a prune must write its lock.
+ */
 const SMALL_BYTES_MAX = 4_096
 
-/** @param freeBytesMin room that is left for a store on the same disk */
+/**
+ * Opens the directory `root` as object storage. Writes are atomic and flushed to disk. The methods throw
+ * Fault snapshot/storage.
+ * @param freeBytesMin disk space that writes must leave free, for a store on the same disk
+ */
 export function openFolder(root: string, freeBytesMin = 0): Objects {
   const failed = (cause: unknown): never => {
-    throw new Fault('snapshot/storage', `${root} cannot be used: ${messageOf(cause)}`, { root }, { cause })
+    throw new Fault('snapshot/storage', `cannot access ${root}: ${messageOf(cause)}`, { root }, { cause })
   }
   const absent = (cause: unknown): undefined =>
     (cause as NodeJS.ErrnoException).code === 'ENOENT' ? undefined : failed(cause)
@@ -46,7 +52,7 @@ async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): P
   const made = await mkdir(dirname(path), { recursive: true })
   const { bavail, bsize } = await statfs(dirname(path))
   if (bytes.length > SMALL_BYTES_MAX && bavail * bsize < freeBytesMin + bytes.length)
-    throw new Error(`its disk has only ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free: make room`)
+    throw new Error(`disk has only ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free: free up space`)
   const unfinished = `${path}.${randomUUID()}`
   try {
     await writeFile(unfinished, bytes, { flush: true })
@@ -61,7 +67,12 @@ async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): P
   }
 }
 
-/** @param keptOpen `briefly`: each read sees the file that has the name now */
+/**
+ * Opens the directory `root` for synchronous reads of its objects, with a cache of open files. A missing or
+ * unreadable file reads as 0 bytes, or as undefined in `readAll`.
+ * @param keptOpen `briefly` closes the file after each read, so that every read sees the file that now has
+ *   the name
+ */
 export function openFolderFiles(
   root: string,
   keptOpen: 'briefly' | 'for a while',

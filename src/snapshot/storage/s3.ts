@@ -1,4 +1,4 @@
-/** Objects in a bucket of S3. The SDK finds credentials and the region where all tools of AWS do. */
+/** Object storage in an S3 bucket. The AWS SDK finds the credentials and region in the standard locations. */
 import {
   DeleteObjectCommand,
   GetObjectCommand,
@@ -10,7 +10,11 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import type { Listed, Objects } from '#io/storage/objects.ts'
 import { storageLimits } from './limits.ts'
 
-/** @param address `s3://BUCKET/PREFIX` @param endpoint URL of a server that is not Amazon's */
+/**
+ * Opens a bucket as object storage, until the signal is aborted. The methods throw Fault snapshot/storage.
+ * @param address `s3://BUCKET/PREFIX`
+ * @param endpoint URL of an S3-compatible server other than Amazon's
+ */
 export function openS3(address: string, endpoint: string | undefined, signal: AbortSignal): Objects {
   const [Bucket, ...path] = address.split('/').slice(1).filter(Boolean)
   const client = createClient(endpoint)
@@ -20,7 +24,7 @@ export function openS3(address: string, endpoint: string | undefined, signal: Ab
   const failed = (cause: unknown): never => {
     throw new Fault(
       'snapshot/storage',
-      `${address} cannot be used: ${messageOf(cause)}`,
+      `cannot access ${address}: ${messageOf(cause)}`,
       { address },
       { cause },
     )
@@ -55,7 +59,7 @@ function createClient(endpoint: string | undefined): S3Client {
   return new S3Client({
     ...(endpoint && { endpoint, forcePathStyle: true, region: process.env['AWS_REGION'] ?? 'us-east-1' }),
     maxAttempts: 8,
-    // Every object is checked by its name, and many other servers refuse these checksums.
+    // Every object is verified against its name, and many S3-compatible servers reject these checksums.
     requestChecksumCalculation: 'WHEN_REQUIRED',
     responseChecksumValidation: 'WHEN_REQUIRED',
   })

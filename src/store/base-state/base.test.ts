@@ -16,7 +16,7 @@ const KEY = bigintTo(7n, 32)
 const CODE = utf8('a code that takes more than one row '.repeat(100))
 const HASH = keccak256(CODE)
 
-test('what is kept is found again, and what is kept as absent is not missing', () => {
+test('the base store returns inserted values and distinguishes absent keys from missing ones', () => {
   const base = openBase(memoryKeyValue())
   const account = new Uint8Array(ACCOUNT_BYTES).fill(5)
   base.keep(FIRST, [
@@ -42,7 +42,7 @@ test('what is kept is found again, and what is kept as absent is not missing', (
   })
 })
 
-test('a base of another first block gives nothing, and goes when something is kept for this one', () => {
+test('the base store ignores rows of another start block and drops them on the next insert', () => {
   const base = openBase(memoryKeyValue())
   base.keep(OTHER, [{ kind: 'account', address: ALICE, account: undefined }])
   const out = new Uint8Array(ACCOUNT_BYTES)

@@ -1,9 +1,11 @@
 /**
- * The base of a store that began without a state. It holds the accounts, slots and codes from before the
- * first block that calls have requested. Keys are hashed (keccak-256), as in Ethereum's tries and in the copy
- * of the whole state (copy.ts). Each row was proven against a header of the chain, and never changes. A key
- * that no block has changed has the same value in all the store's blocks. Any other key has a row in the
- * store itself.
+ * The base store: a persistent cache of state that a partial-state store fetched on demand. It holds the
+ * accounts, slots and code that calls have needed from before the store's start block. Keys are hashed with
+ * keccak-256, as in Ethereum's tries and in the synced state (synced-state.ts).
+ *
+ * Every row was proven against a header of the chain and never changes. One row serves all blocks, because a
+ * key that no block has changed has the same value in each of them. Any other key has a row in the main
+ * store.
  */
 import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
 import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
@@ -15,29 +17,30 @@ import { getParts, insertParts } from '#store/parts.ts'
 import { decodeAccount, decodeSlot, encodeAccount, encodeSlot } from '#store/rows/rows.ts'
 import { emptyTables } from './empty-tables.ts'
 
-/** Version of the rows here. A base outlives releases, so a later one converts what it finds. */
+/** Version of the row format. A base store outlives releases, so a later release must migrate older rows. */
 const FORMAT = 1
 const NAME_KEY = utf8('name')
 const ABSENT = new Uint8Array(0)
 
 export interface Base extends BaseReads {
   /**
-   * Adds proven values for a store that began at block `first`. Existing rows stay, unless they belong to a
-   * different first block.
+   * Inserts proven values for a store whose start block is `first`. Existing rows are kept, unless they
+   * belong to a different start block.
    */
   keep(first: BlockHash, found: readonly Found[]): void
 }
 
 export interface BaseReads {
   /**
-   * For a store that began at block `first`. If the base belongs to a different block, every key is missing.
+   * Opens a reader for a store whose start block is `first`. If the rows belong to a different start block,
+   * the reader reports every key as missing.
    */
   reader(first: BlockHash): BaseReader
 }
 
-/** Reads on one snapshot, which the caller releases within a second. */
+/** Reads base state from one database snapshot. The caller must release it within a second. */
 export interface BaseReader {
-  /** As of StateView. */
+  /** Reads an account into `out`, as `StateView.account` does. */
   account(address: Address, out: Uint8Array): Lookup
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup
   code(codeHash: Hash32): Uint8Array | undefined
@@ -45,12 +48,15 @@ export interface BaseReader {
 }
 
 export type Found =
-  /** `account` has the ACCOUNT_BYTES of StateView; undefined where it does not exist. */
+  /**
+   * `account` has the `ACCOUNT_BYTES` layout of `StateView`, or is undefined if the account does not exist.
+   */
   | { readonly kind: 'account'; readonly address: Address; readonly account: Uint8Array | undefined }
   /** `value` has 32 bytes; zero means absent. */
   | { readonly kind: 'slot'; readonly address: Address; readonly slot: Hash32; readonly value: Uint8Array }
   | { readonly kind: 'code'; readonly hash: Hash32; readonly code: Uint8Array }
 
+/** Opens the base store in `kv` for reading and writing. */
 export function openBase(kv: KeyValue): Base {
   let named: string | undefined
   return {
@@ -69,7 +75,7 @@ export function openBase(kv: KeyValue): Base {
   }
 }
 
-/** For threads that only read. */
+/** Opens the base store in `kv` read-only, for threads other than the writer. */
 export function readBase(kv: Pick<KeyValue, 'read'>): BaseReads {
   return {
     reader(first) {
@@ -97,7 +103,10 @@ function keep(tx: WriteTx, one: Found): void {
   switch (one.kind) {
     case 'account': {
       const { account } = one
-      assert(account === undefined || account.length === ACCOUNT_BYTES, 'an account has its layout')
+      assert(
+        account === undefined || account.length === ACCOUNT_BYTES,
+        'an account must be ACCOUNT_BYTES long',
+      )
       const row = account
         ? encodeAccount(account.subarray(0, 8), account.subarray(8, 40), account.subarray(40))
         : ABSENT

@@ -1,7 +1,9 @@
 /**
- * The layers under one snapshot of a store that began without a state. A key without a row in the store is
- * looked up in the copy of the whole state. If the copy does not cover the key yet, it is looked up among the
- * keys that calls have requested. The chunks of a snapshot take the place of the copy.
+ * Reads the base state of a partial-state store: the keys that have no row in the store itself.
+ *
+ * A key is looked up in the synced state first or, if the store is based on a snapshot, in that snapshot's
+ * chunks. If these do not cover the key yet, it is looked up in the base store, which caches state fetched on
+ * demand.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { Lookup } from '#chain/state-view.ts'
@@ -16,6 +18,9 @@ import { type BaseReader, type BaseReads, slotKey } from './base.ts'
 import { copiedValue } from './copy.ts'
 import { type CopyMark, isTrueFor, readMark, type StoreChain } from './copy-mark.ts'
 
+/**
+ * The sources of base state: the synced state (`copy`), the base store, and snapshot chunks by manifest id.
+ */
 export interface Layers {
   readonly copy?: Pick<KeyValue, 'read'> | undefined
   readonly base?: BaseReads | undefined
@@ -23,7 +28,7 @@ export interface Layers {
 }
 
 export class Below implements BaseReader {
-  /** Undefined without a copy that is true for this chain. */
+  /** The state sync marker, or undefined if there is no synced state that is valid for this chain. */
   readonly copied: CopyMark | undefined
   readonly #copy: ReadTx | undefined
   readonly #chunks: ReadKey | undefined
@@ -53,7 +58,9 @@ export class Below implements BaseReader {
     return row.length === 0 ? Lookup.absent : Lookup.found
   }
 
-  /** A code is named by its hash, so it is true on every chain. */
+  /**
+   * Reads code by hash. Code is content-addressed, so it is valid on every chain and needs no marker check.
+   */
   code(codeHash: Hash32): Uint8Array | undefined {
     const code = this.#copy
       ? getParts(this.#copy, 'code', codeHash)

@@ -1,4 +1,7 @@
-/** Computes the state root of a store's head from its rows and the copy under them, in one pass over the copy. */
+/**
+ * Verifies a partial-state store whose state sync is complete. It recomputes the head's state root from the
+ * local rows and the synced state below them, in one pass over the synced state.
+ */
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { RootBuilder } from '#chain/trie/root-builder.ts'
@@ -16,7 +19,12 @@ import { FIRST_ROW, overlaid, putOverlay } from './overlay.ts'
 const ROWS_AT_ONCE = 10_000
 const PACKS_AT_ONCE = 256
 
-/** Also checks that every contract has its code. @throws Fault check/incomplete */
+/**
+ * Compares the recomputed state root with the head's header, and checks that the code of every contract is
+ * stored.
+ *
+ * @throws Fault check/incomplete if state sync has not finished
+ */
 export function checkCopy(snapshot: Snapshot, copy: Layers['copy'], parts: CheckParts): Verdict {
   const block = snapshot.heads.head.number
   const state = snapshot.stateAt(block)
@@ -49,7 +57,7 @@ function* entriesAtHead(snapshot: Snapshot, copy: Layers['copy'], parts: CheckPa
   if (copy === undefined || mark === undefined || !isEnd(mark.next))
     throw new Fault(
       'check/incomplete',
-      'the store began without a state and has no whole copy of it: let the replica finish with --state-sync or --state-from',
+      'cannot check a partial-state store before state sync is complete: let the replica finish with --state-sync or --state-from',
     )
   const scratch = parts.scratch()
   for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {
@@ -66,6 +74,7 @@ function* entriesAtHead(snapshot: Snapshot, copy: Layers['copy'], parts: CheckPa
   }
 }
 
+/** Encodes a stored account as the RLP value of its state trie leaf. */
 export function leafOf(row: Uint8Array, storageRoot: Uint8Array): Uint8Array {
   const account = new Uint8Array(ACCOUNT_BYTES)
   decodeAccount(row, account)

@@ -1,11 +1,17 @@
-/** The one row that says what a copy of the state covers, and for which chain it is true. */
+/**
+ * The state sync marker: a single row that records which keys the synced state covers and for which chain it
+ * is valid.
+ */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { fromHex, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 
-/** Version of all rows of a copy. A copy takes hours, so a later release converts it and never drops it. */
+/**
+ * Format version of all rows of the synced state. State sync takes hours, so a later release must migrate
+ * them instead of dropping them.
+ */
 const FORMAT = 1
 export const MARK_KEY = utf8('copy')
 
@@ -14,30 +20,37 @@ export interface CopyMark {
   readonly since: BlockRef
   /** Every entry was read at this block or at one of its ancestors. */
   readonly readAt: BlockRef
-  /** The copy has all entries below this key, and their codes. */
+  /** All entries below this key are synced, with their code. */
   readonly next: Uint8Array
   readonly packs: number
-  /** Estimate of the copier; 0 where it has none. */
+  /** The state syncer's estimate of the remaining time, or 0 if it has none. */
   readonly secondsLeft: number
-  /** The feed position of the join point that this replica offers; 0 where it has none. */
+  /** The feed position of the join point that this replica offers, or 0 if it has none. */
   readonly joinFrom: number
 }
 
-/** The chain of a store, from the block that it began at to its head. */
+/** The canonical chain of a store, from its start block to its head. */
 export interface StoreChain {
   first(): BlockRef
   hashAt(number: number): BlockHash | undefined
 }
 
 /**
- * Ranges are read at different blocks, so together they are the state of no block. But a key that changed between
- * these blocks has a row in each store that has applied them all. Such a store reads only unchanged keys in the copy.
+ * Reports whether a store on `chain` may read from the synced state that the marker describes.
+ *
+ * Ranges are downloaded at different blocks, so together they are not the state of any one block. However, a
+ * key that changed between these blocks has a local row in every store that has applied them all. Such a
+ * store reads only unchanged keys from the synced state.
  */
 export function isTrueFor({ since, readAt }: CopyMark, chain: StoreChain): boolean {
   return chain.first().number <= since.number && chain.hashAt(readAt.number) === readAt.hash
 }
 
-/** @throws Fault copy/format */
+/**
+ * Reads the state sync marker, or returns undefined if state sync has not started.
+ *
+ * @throws Fault copy/format if this release cannot read the format
+ */
 export function readMark(tx: Pick<ReadTx, 'get'>): CopyMark | undefined {
   const row = tx.get('meta', MARK_KEY)
   if (row === undefined) return undefined
@@ -46,7 +59,7 @@ export function readMark(tx: Pick<ReadTx, 'get'>): CopyMark | undefined {
   if (format !== FORMAT)
     throw new Fault(
       'copy/format',
-      `the copy of the state has format ${format}, and this release reads ${FORMAT}: start the release that wrote it, or remove the folder \`copy\``,
+      `synced state has unsupported format ${format} (this release reads ${FORMAT}): run the release that wrote it, or remove the \`copy\` directory`,
     )
   const block = (): BlockRef => ({ number: from.u32(), hash: toHex(from.raw(32)) as BlockHash })
   return {
@@ -59,6 +72,7 @@ export function readMark(tx: Pick<ReadTx, 'get'>): CopyMark | undefined {
   }
 }
 
+/** Writes the state sync marker in the current format. */
 export function putMark(tx: WriteTx, mark: CopyMark): void {
   const out = new ByteWriter()
   out.u8(FORMAT)

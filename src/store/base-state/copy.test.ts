@@ -29,7 +29,7 @@ function randomEntries(accounts: number): Entry[] {
     .sort(compareEntries)
 }
 
-/** A copy of the first `count` entries. */
+/** Builds a synced state that holds the first `count` entries. */
 function copyOf(count: number) {
   const kv = memoryKeyValue()
   let from = beginCopy(kv, BLOCK).next
@@ -42,7 +42,7 @@ function copyOf(count: number) {
   return { kv, tx: kv.read(), mark: reading(kv, readMark) as CopyMark }
 }
 
-test('a covered key has its value or is absent, and any other key is unknown', () => {
+test('readSyncedValue returns a value or absent for covered keys, and undefined for all others', () => {
   const count = ENTRIES.length >> 1
   const { tx, mark } = copyOf(count)
   for (const [i, entry] of ENTRIES.entries()) {
@@ -53,7 +53,7 @@ test('a covered key has its value or is absent, and any other key is unknown', (
   }
 })
 
-test('pages of any size give each entry once, with the changes of an overlay', () => {
+test('readPacks yields each entry once for any page size, with the overlay applied', () => {
   const { tx, mark } = copyOf(ENTRIES.length)
   const [kept, changes] = [[] as Entry[], randomEntries(10)]
   for (const entry of ENTRIES)
@@ -71,7 +71,7 @@ test('pages of any size give each entry once, with the changes of an overlay', (
   assert.deepEqual(found, [...kept, ...changes].filter(({ value }) => value.length > 0).sort(compareEntries))
 })
 
-test('a pack names an account once, and keeps the layout of format 1', () => {
+test('pack stores an account hash once and keeps the layout of format 1', () => {
   const [account, slot] = [prng.bytes(32), prng.bytes(32)]
   const packs: Uint8Array[] = []
   const entries = [NO_SLOT, slot].map((each) => ({ account, slot: each, value: Uint8Array.of(0, 9) }))
@@ -79,7 +79,7 @@ test('a pack names an account once, and keeps the layout of format 1', () => {
   assert.deepEqual(packs, [Uint8Array.of(0x82, ...account, 0, 9, 0x02, ...slot, 0, 9)])
 })
 
-test("a member's page is refused where it is cut off, out of order or beyond its end", () => {
+test('decodeRange rejects a page that is truncated, unsorted or extends past its end key', () => {
   const { tx, mark } = copyOf(ENTRIES.length)
   const { packs, to } = copiedPacks(tx, mark, { from: FIRST_KEY, packsMax: 1 })
   const wrong = [
@@ -91,13 +91,13 @@ test("a member's page is refused where it is cut off, out of order or beyond its
   for (const page of wrong) assert.throws(() => rangeIn(page, FIRST_KEY), { code: 'copy/malformed' })
 })
 
-test('a copy of a later release is refused, and not dropped', () => {
+test('readSyncMarker rejects the format of a later release instead of dropping the data', () => {
   const kv = memoryKeyValue()
   kv.write((tx) => tx.put('meta', MARK_KEY, Uint8Array.of(2)))
   assert.throws(() => reading(kv, readMark), { code: 'copy/format' })
 })
 
-test("a member's changed row is refused where its key or value has a wrong length", () => {
+test('putOverlay rejects a row whose key or value has the wrong length', () => {
   for (const row of [
     { key: FIRST_ROW, value: new Uint8Array(74) },
     { key: FIRST_KEY, value: NOTHING },
@@ -105,7 +105,7 @@ test("a member's changed row is refused where its key or value has a wrong lengt
     assert.throws(() => memoryKeyValue().write((tx) => putOverlay(tx, [row])), { code: 'copy/malformed' })
 })
 
-test('the packs of a contract tell about its size', () => {
+test('estimateSlotCount approximates the size of a contract from its packs', () => {
   const kv = memoryKeyValue()
   beginCopy(kv, BLOCK)
   addRange(kv, { from: FIRST_KEY, to: END_KEY, entries: ENTRIES }, { readAt: BLOCK, secondsLeft: 0 })

@@ -1,9 +1,11 @@
 /**
- * The copy of the whole state under a store that began without one. It grows in key order, so packs are only
- * appended, each range in one transaction with the mark. Within the covered keys an entry that is not there is absent.
+ * The synced state: the full state that state sync downloads for a partial-state store. It grows in key
+ * order, so packs (packs.ts) are only appended, each range in one transaction with the sync marker. Within
+ * the covered keys, a key without an entry is absent.
  *
- * Packs are stored by number, behind an index (pack-index.ts) of about a 250th of their size. Where it is in
- * memory, a read takes one page from the disk. A search among the packs themselves would often take the neighbour too.
+ * Packs are stored by number, behind an index (pack-index.ts) of about 1/250 of their size. If the index is
+ * in memory, a read costs one disk page. Searching the packs themselves would often load a neighbouring page
+ * too.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -31,9 +33,9 @@ import { findInPack, pack, unpack } from './packs.ts'
 const PACKS = 'storage'
 const ABSENT = new Uint8Array(0)
 
-/** Drops all rows, and begins a copy for a store that began at this block. */
+/** Drops all rows and writes the initial sync marker for a store whose start block is `since`. */
 export function beginCopy(kv: KeyValue, since: BlockRef): CopyMark {
-  // Remove the mark first. Otherwise the emptied tables would report every key as absent.
+  // Remove the marker first. Otherwise the emptied tables would report every key as absent.
   kv.write((tx) => tx.remove('meta', MARK_KEY))
   emptyTables(kv)
   const mark = { since, readAt: since, next: FIRST_KEY, packs: 0, secondsLeft: 0, joinFrom: 0 }
@@ -41,7 +43,10 @@ export function beginCopy(kv: KeyValue, since: BlockRef): CopyMark {
   return mark
 }
 
-/** Appends the next range. Its codes must be there, and `readAt` must be on one chain with the mark's. */
+/**
+ * Appends the next range and advances the sync marker. The code of the range's contracts must already be
+ * stored, and `readAt` must be on the same chain as the marker's `readAt`.
+ */
 export function addRange(
   kv: KeyValue,
   { from, to, entries }: Range,
@@ -49,8 +54,11 @@ export function addRange(
 ): void {
   kv.write((tx) => {
     const mark = readMark(tx)
-    assert(mark !== undefined && equalBytes(mark.next, from), 'a range begins where the copy ends')
-    assert(compareBytes(from, to) < 0, 'a range ends behind its beginning')
+    assert(
+      mark !== undefined && equalBytes(mark.next, from),
+      'a range must start where the synced state ends',
+    )
+    assert(compareBytes(from, to) < 0, 'a range must end after its start')
     const added: PackKeys[] = []
     pack(entries, (bytes, first, last) => {
       tx.append(PACKS, u32(mark.packs + added.length), bytes)
@@ -62,44 +70,57 @@ export function addRange(
   })
 }
 
-/** Notes that this transaction stores values of a block. */
+/** Records in the sync marker that this transaction stores values read at block `readAt`. */
 export function noteRead(tx: WriteTx, readAt: BlockRef): void {
   const mark = readMark(tx)
-  assert(mark !== undefined, 'a copy is begun before it gets values')
+  assert(mark !== undefined, 'the sync marker must exist before values are stored')
   if (readAt.number > mark.readAt.number) putMark(tx, { ...mark, readAt })
 }
 
+/** Stores contract code by its keccak-256 hash, in one transaction. Code that already exists is skipped. */
 export function addCodes(kv: KeyValue, codes: readonly Uint8Array[]): void {
   kv.write((tx) => {
     for (const code of codes) insertParts(tx, 'code', keccak256(code), code)
   })
 }
 
+/** Reports whether the code with this hash is stored. */
 export function hasCode(tx: Pick<ReadTx, 'get'>, hash: Uint8Array): boolean {
   return tx.get('code', partKey(hash, 0)) !== undefined
 }
 
-/** Valid until the next read. Empty where the key is absent, and undefined where the copy does not cover it. */
+/**
+ * Reads the value of a hashed key.
+ *
+ * @returns a view that is valid until the next read; empty if the key is absent; undefined if the synced
+ *   state does not cover the key yet
+ */
 export function copiedValue(tx: ReadTx, { next }: CopyMark, key: Uint8Array): Uint8Array | undefined {
   if (compareBytes(key, next) >= 0) return undefined
   const number = packNumber(tx, key)
   return number === undefined ? ABSENT : findInPack(packAt(tx, number), key)
 }
 
-/** About how many slots a contract has, from the number of its packs. A small one has 0. The copy must cover it. */
+/**
+ * Estimates a contract's number of storage slots from the number of packs it spans. Returns 0 for a small
+ * contract. The synced state must cover the account.
+ */
 export function copiedSlotCount(tx: ReadTx, { packs }: CopyMark, account: Uint8Array): number {
   const first = packNumber(tx, account) ?? packs
   const last = packNumber(tx, keyOf({ account, slot: END_KEY })) ?? packs
   return last - first < 2 ? 0 : (last - first) * unpack(packAt(tx, first + 1)).length
 }
 
-/** Packs in a row, with all entries up to the key `to`. */
+/** Consecutive packs that contain all entries up to the key `to`. */
 export interface Packed {
   readonly packs: Uint8Array
   readonly to: Uint8Array
 }
 
-/** At most `packsMax` packs, from the one with the key `from` on. The copy must cover that key. */
+/**
+ * Reads at most `packsMax` packs, starting with the one that holds the key `from`. The synced state must
+ * cover that key.
+ */
 export function copiedPacks(
   tx: ReadTx,
   mark: CopyMark,
@@ -115,18 +136,22 @@ export function copiedPacks(
   }
 }
 
-/** The range that packs cover from a key on. @throws Fault copy/malformed */
+/**
+ * Decodes packs into the range of entries that starts at `from`.
+ *
+ * @throws Fault copy/malformed if a pack is malformed or the keys do not ascend
+ */
 export function rangeIn({ packs, to }: Packed, from: Uint8Array): Range {
   const [first, end] = [splitKey(from), splitKey(to)]
   const entries = unpack(packs).filter((entry) => compareEntries(entry, first) >= 0)
   const ascends = entries.every((entry, i) => compareEntries(entry, entries[i + 1] ?? end) < 0)
   if (!ascends || compareBytes(from, to) >= 0 || !isKey(to))
-    throw new Fault('copy/malformed', 'the keys of a range of the copied state do not ascend')
+    throw new Fault('copy/malformed', 'invalid state sync range: keys are not in ascending order')
   return { from, to, entries }
 }
 
 function packAt(tx: ReadTx, number: number): Uint8Array {
   const bytes = tx.get(PACKS, u32(number))
-  assert(bytes !== undefined, 'a copy has every pack that its index names')
+  assert(bytes !== undefined, 'every indexed pack must be stored')
   return bytes
 }

@@ -1,15 +1,19 @@
-/** Removes all rows of a KeyValue but those of one table, or one row. Each table is a transaction of its own. */
+/** Clears the tables of a key-value store, optionally keeping its metadata. */
 import { equalBytes } from '#lib/bytes.ts'
 import { type KeyValue, TABLES } from '#io/storage/key-value.ts'
 
-/** @param spared `meta` as a whole, or the key of its only row that stays */
+/**
+ * Removes all rows of `kv`, in one transaction per table.
+ *
+ * @param keep `'meta'` to keep that whole table, or the key of the only `meta` row to keep
+ */
 export function emptyTables(kv: KeyValue, spared?: 'meta' | Uint8Array): void {
   for (const table of TABLES) if (table !== 'meta') kv.clear(table)
   if (spared === undefined) kv.clear('meta')
   else if (spared !== 'meta') emptyMeta(kv, spared)
 }
 
-/** It has few rows. */
+/** Removes all other rows of `meta` one by one, which is cheap because the table is small. */
 function emptyMeta(kv: KeyValue, spared: Uint8Array): void {
   kv.write((tx) => {
     const keys: Uint8Array[] = []

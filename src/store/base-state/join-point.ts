@@ -1,7 +1,7 @@
 /**
- * A join point lets an empty store begin in the middle of a feed. It is what another store knew at one position,
- * without any state: its head, the feed machine and the side frames. The new store cannot undo that head, so a join
- * point is given out only once its head is final.
+ * A join point lets an empty store start in the middle of a feed. It captures another store at one feed
+ * position, without any account state: the head, the fork-choice state and the side-chain frames. The new
+ * store cannot undo that head, so a join point is served only once its head is finalized.
  */
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import {
@@ -29,10 +29,13 @@ import { readBlockHash, readHeader } from '#store/rows/chain-rows.ts'
 import { getParts } from '#store/parts.ts'
 import { HASH_BYTES } from './entries.ts'
 
-/** 32 MB, half of a message. Side frames go when their numbers are final, so a later join point is smaller. */
+/**
+ * 32 MB, half of the largest message. Side-chain frames are dropped once their height is finalized, so a
+ * later join point is smaller.
+ */
 const SIDE_ROWS_MAX = 16_384
 /**
- * The feed machine remembers 1,024 blocks below its highest one, and up to 65,536 (2 MB) above the finalized one
+ * Fork choice tracks 1,024 blocks below its highest one, and up to 65,536 (2 MB) above the finalized block
  * (feed/fork-choice/tree.ts).
  */
 const [HASHES_BELOW_MIN, HASHES_BELOW_MAX] = [2_048, 65_536]
@@ -41,16 +44,23 @@ export interface JoinPoint extends Required<LivingStart> {
   readonly identity: StoreIdentity
 }
 
-/** A member's join point at or after the feed's first position. @throws Fault copy/no-source */
+/**
+ * Fetches a join point at or after the feed's first position from another member.
+ *
+ * @throws Fault copy/no-source
+ */
 export type FetchJoinPoint = (feedFirst: number, signal: AbortSignal) => Promise<JoinPoint>
 
-/** Undefined where the side frames are too large. */
+/**
+ * Reads the join point at the store's head. Returns undefined if the store cannot provide one, for example
+ * because its side-chain frames are too large.
+ */
 export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
   const { heads, position } = readStatus(tx)
   const { head, ...marks } = heads
   const [identity, header, machine] = [readIdentity(tx), readHeader(tx, head.number), readMachine(tx)]
   if (!identity || !header || !machine) return undefined
-  if (identity.holds !== undefined) return undefined // its side frames are not whole
+  if (identity.holds !== undefined) return undefined // its side-chain frames are incomplete
   const side: Row[] = []
   for (let row = tx.seek('side', new Uint8Array(1)); row; row = tx.next('side')) {
     if (isRowOfRemoved(row.key)) continue
@@ -62,7 +72,7 @@ export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
   return { identity, header, hashesBelow: readHashesBelow(tx, head.number, count), joined }
 }
 
-/** Ascending. Fewer than `countMax` where the store has no more. */
+/** Reads up to `countMax` block hashes below the block `above`, in ascending order. */
 function readHashesBelow(tx: ReadTx, above: number, countMax: number): Uint8Array {
   const hashes = new Uint8Array(HASH_BYTES * Math.min(countMax, above))
   let from = hashes.length
@@ -75,6 +85,7 @@ function readHashesBelow(tx: ReadTx, above: number, countMax: number): Uint8Arra
   return hashes.subarray(from)
 }
 
+/** Encodes a join point as RLP. */
 export function encodeJoinPoint({ identity, header, hashesBelow, joined }: JoinPoint): Uint8Array {
   const { position, machine, marks, side, forks } = joined
   return encodeRlp([
@@ -85,7 +96,11 @@ export function encodeJoinPoint({ identity, header, hashesBelow, joined }: JoinP
   ])
 }
 
-/** @throws Fault chain/rlp, chain/malformed, store/schema */
+/**
+ * Decodes the output of {@link encodeJoinPoint}.
+ *
+ * @throws Fault chain/rlp, chain/malformed, store/schema
+ */
 export function decodeJoinPoint(bytes: Uint8Array): JoinPoint {
   const [identity, header, hashesBelow, position, machine, safe, finalized, side, forks] = rlpList(
     decodeRlp(bytes),

@@ -1,7 +1,7 @@
 /**
- * Brings ranges of a copy up to a later block. The store above the copy has every key that has changed since, but
- * in the order of plain keys. So its rows are first sorted by hash in a table, the overlay, and then merged into
- * the ranges.
+ * Advances ranges of the synced state to a later block by overlaying the store's local layer. The local layer
+ * has every key that has changed since the sync, but is ordered by plain key. Its rows are therefore first
+ * sorted by hash in an overlay table, and then merged into the ranges.
  */
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -31,11 +31,14 @@ const TABLES = [
 export interface TopRows {
   /** Tagged plain keys. An empty value means absent. */
   readonly rows: readonly Row[]
-  /** The key to go on with; undefined at the end. */
+  /** The key at which the next page starts, or undefined on the last page. */
   readonly next: Uint8Array | undefined
 }
 
-/** The keys that a store's tables or waiting blocks have, from a tagged key on, with their values in `state`. */
+/**
+ * Reads one page of the keys in a store's tables and diff layers, starting at a tagged key, with their values
+ * in `state`.
+ */
 export function readTopRows(
   tx: ReadTx,
   { state, waiting }: { readonly state: StateView; readonly waiting: WaitingBlocks },
@@ -57,7 +60,10 @@ export function readTopRows(
   }
 }
 
-/** As it is stored; empty where the key is absent. */
+/**
+ * Reads the value of a tagged key from `state` in its stored encoding. The result is empty if the key is
+ * absent.
+ */
 export function valueIn(state: StateView, tagged: Uint8Array): Uint8Array {
   const address = tagged.slice(1, ACCOUNT_KEY_BYTES)
   const out = new Uint8Array(ACCOUNT_BYTES)
@@ -69,20 +75,27 @@ export function valueIn(state: StateView, tagged: Uint8Array): Uint8Array {
   return encodeAccount(out.subarray(0, 8), out.subarray(8, 40), out.subarray(40))
 }
 
-/** @throws Fault copy/malformed */
+/**
+ * Writes rows with tagged plain keys to the overlay table, under their hashed keys.
+ *
+ * @throws Fault copy/malformed if a key or value has the wrong length
+ */
 export function putOverlay(tx: WriteTx, rows: readonly Row[]): void {
   for (const { key, value } of rows) {
     const [keyBytes, valueBytesMax] =
       key[0] === Tag.slot ? [SLOT_KEY_BYTES, 32] : [ACCOUNT_KEY_BYTES, ACCOUNT_VALUE_BYTES_MAX]
     if (key.length !== keyBytes || value.length > valueBytesMax)
-      throw new Fault('copy/malformed', 'a changed account or slot has a wrong length')
+      throw new Fault('copy/malformed', 'invalid state change: account or slot has the wrong length')
     const account = keccak256(key.subarray(1, ACCOUNT_KEY_BYTES))
     const slot = key[0] === Tag.slot ? keccak256(key.subarray(ACCOUNT_KEY_BYTES)) : NO_SLOT
     tx.put(OVERLAY, keyOf({ account, slot }), value)
   }
 }
 
-/** The range with the overlay's values. It ends earlier where the overlay has more than `changesMax` rows in it. */
+/**
+ * Merges the overlay's values into a range. The result ends early if the overlay has more than `changesMax`
+ * rows within the range.
+ */
 export function overlaid(tx: ReadTx, range: Range, changesMax: number): Range {
   const changes: Entry[] = []
   let { to } = range
@@ -92,7 +105,7 @@ export function overlaid(tx: ReadTx, range: Range, changesMax: number): Range {
   }
   if (changes.length === 0) return range
   const end = splitKey(to)
-  // The sort is stable, so a change stands before the entry that it replaces.
+  // The sort is stable, so a change precedes the entry that it replaces.
   const entries = [...changes, ...range.entries]
     .sort(compareEntries)
     .filter((entry, i, all) => i === 0 || compareEntries(entry, all[i - 1] as Entry) !== 0)

@@ -5,7 +5,7 @@ import { createPrng } from '#lib/prng.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { indexPacks, packNumber } from './pack-index.ts'
 
-test('every key of a pack finds that pack, also where keys are prefixes of each other', () => {
+test('packNumber finds the pack of every key, even if keys are prefixes of each other', () => {
   const prng = createPrng('index')
   const draw = (): Uint8Array => prng.bytes(prng.between(1, 12)).map((byte) => byte % 3)
   for (let round = 0; round < 50; round++) {

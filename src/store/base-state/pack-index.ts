@@ -1,7 +1,9 @@
 /**
- * Finds the pack of a key without reading a pack. One row names up to 32 packs in a row, and stands under the last key
- * of the last one. A separator is the shortest prefix of a pack's first key that is above the pack before it (Bayer and
- * Unterauer 1977). It leaves out the bytes that it shares with the separator before it.
+ * The index of the synced state: finds the pack that holds a key without reading any pack.
+ *
+ * An index row covers up to 32 consecutive packs and is stored under the last key of the last one. A
+ * separator is the shortest prefix of a pack's first key that sorts after the previous pack (Bayer and
+ * Unterauer 1977). It omits the bytes that it shares with the previous separator.
  *
  *   row = number of its first pack u32 ‖ for each further pack: shared 1 ‖ length 1 ‖ rest of the separator
  */
@@ -14,13 +16,17 @@ const INDEX = 'hashes'
 const PACKS_MAX = 32
 const SEPARATOR_BYTES_MAX = 2 + 2 * HASH_BYTES
 
-/** The keys at the ends of a pack. */
+/** The first and last key of a pack. */
 export interface PackKeys {
   readonly first: Uint8Array
   readonly last: Uint8Array
 }
 
-/** @param from the number of the first of these packs, which follow all that the index has */
+/**
+ * Appends packs to the index. They must sort after all packs that are already indexed.
+ *
+ * @param from the number of the first of these packs
+ */
 export function indexPacks(tx: WriteTx, from: number, packs: readonly PackKeys[]): void {
   let row = [...u32(from)]
   let before: Uint8Array = new Uint8Array(0)
@@ -40,7 +46,7 @@ export function indexPacks(tx: WriteTx, from: number, packs: readonly PackKeys[]
   }
 }
 
-/** The only pack that can have the key. Undefined where all packs are below it. */
+/** Returns the number of the only pack that can hold `key`, or undefined if all packs sort below it. */
 export function packNumber(tx: ReadTx, key: Uint8Array): number | undefined {
   const row = tx.seek(INDEX, key)?.value
   if (row === undefined) return undefined

@@ -1,10 +1,11 @@
 /**
- * Neighbouring entries in one row. An account's hash stands once before its slots, so a slot takes 33 bytes and its
- * value, where a row of its own takes 100.
+ * Encodes packs: rows of the synced state that hold many consecutive entries. An account's hash is stored
+ * once before its slots, so a slot takes 33 bytes plus its value, compared with 100 in a row of its own.
  *
  *   item = tag 1 ‖ hash 32 ‖ value        tag = length of the value, plus 128 for an account
  *
- * An account without a value only names the owner of the slots behind it. Each pack begins with an account.
+ * An account item without a value only identifies the owner of the slots that follow. Every pack starts with
+ * an account.
  */
 import { equalBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -16,7 +17,11 @@ const ACCOUNT = 0x80
 const VALUE_AT = 1 + HASH_BYTES
 const NO_VALUE = new Uint8Array(0)
 
-/** @param take gets each pack, which is valid until it returns, with its first and its last entry */
+/**
+ * Encodes sorted entries into packs that each fit in one row.
+ *
+ * @param onPack receives each pack with its first and last entry; the bytes are valid only during the call
+ */
 export function pack(
   entries: readonly Entry[],
   take: (bytes: Uint8Array, first: Entry, last: Entry) => void,
@@ -48,7 +53,8 @@ export function pack(
 }
 
 /**
- * The entries of one pack or of several in a row, as views of `bytes`.
+ * Decodes one or several consecutive packs. The entries are views of `bytes`.
+ *
  * @throws Fault copy/malformed
  */
 export function unpack(bytes: Uint8Array): Entry[] {
@@ -61,14 +67,14 @@ export function unpack(bytes: Uint8Array): Entry[] {
     at += VALUE_AT + length
     if (isAccount) account = hash
     if (account === undefined || at > bytes.length || length > (isAccount ? ACCOUNT_VALUE_BYTES_MAX : 32))
-      throw new Fault('copy/malformed', 'a pack of the copied state is malformed')
+      throw new Fault('copy/malformed', 'cannot decode state sync pack')
     if (length > 0)
       entries.push({ account, slot: isAccount ? NO_SLOT : hash, value: bytes.subarray(at - length, at) })
   }
   return entries
 }
 
-/** The value of a key as a view of the pack; empty where the pack does not have the key. */
+/** Returns the value of `key` as a view of the pack, or an empty array if the pack does not hold the key. */
 export function findInPack(bytes: Uint8Array, key: Uint8Array): Uint8Array {
   const isSlotWanted = key.length > HASH_BYTES
   const matches = (at: number, keyAt: number): boolean => {

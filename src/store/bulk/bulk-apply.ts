@@ -1,13 +1,16 @@
 /**
- * Applies many final blocks at once to a store that is far behind. Only the last value of each key is
- * written, in key order and without history. This takes many transactions. The blocks' own rows are written
- * first, and are not read while they are above the head. Before the first state row, a mark records that the
- * state is between two blocks, and the last block of the run. The last transaction moves the head and removes
- * the mark.
+ * Bulk apply: writes many finalized blocks at once to a store that is far behind. Only the last value of each
+ * key is written, in key order and without history.
  *
- * Everything can be repeated from the start. A store that still has the mark after a crash becomes consistent
- * when the same blocks, or the same and more, are applied again. Its state trie (trie/bulk-trie.ts) may be
- * changed in part and is then rebuilt from the state.
+ * A run takes many transactions:
+ * 1. The blocks' own rows are written. Readers ignore them while they are above the head.
+ * 2. A marker (`catchingUpTo`) records the last block of the run, and that the state is between two blocks.
+ * 3. The state rows are written.
+ * 4. The last transaction moves the head and removes the marker.
+ *
+ * Every step is idempotent. A store that still has the marker after a crash becomes consistent when the same
+ * blocks, or these and later ones, are applied again. Its state trie (trie/bulk-trie.ts) may be partly
+ * updated, so it is then rebuilt from the state.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -27,12 +30,12 @@ import { type Latest, rebuildTrie, type StagedTrie, stageTrie, writeStaged } fro
 import { settle } from '#store/diff-layers/merge.ts'
 import { storeWriter, type Writing } from '#store/writer.ts'
 
-/** Limit of rows in one transaction, because LMDB's list of dirty pages is bounded. */
+/** Maximum rows per transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 30_000
-/** Room that is kept free for the next delta. One delta has fewer changes. */
+/** Capacity kept free for the next delta. A single delta has fewer changes than this. */
 const ROOM_FOR_A_DELTA = CHANGES_MAX / 4
 
-/** Limit of changes while the new trie rows are held in memory. Each change needs about a kilobyte. */
+/** Maximum changes for which the new trie rows are staged in memory. Each change needs about a kilobyte. */
 const STAGED_CHANGES_MAX = 50_000
 
 export interface BulkParts extends Writing {
@@ -41,7 +44,9 @@ export interface BulkParts extends Writing {
 }
 
 /**
- * @param isHalfWay true where an earlier process left the mark
+ * Starts a bulk run on top of `head`.
+ *
+ * @param isHalfWay true if an earlier process was interrupted and left the marker
  * @param bytesMax approximate limit of the changes held in memory
  */
 export function bulkApply(
@@ -117,8 +122,8 @@ export function bulkApply(
   return {
     last: () => last,
     add({ block, parent, stateRoot, chain, chainCount, ...values }) {
-      assert(parent === last.hash, 'each added block extends the one before it')
-      assert(proven === undefined, 'no block is added after the root was proven')
+      assert(parent === last.hash, 'each added block must extend the previous one')
+      assert(proven === undefined, 'no block may be added after the state root was verified')
       if (last === head) settle(kv, how)
       if (count() > CHANGES_MAX - ROOM_FOR_A_DELTA) {
         writeState({ accounts: accounts.take(), slots: slots.take() })
@@ -140,7 +145,7 @@ export function bulkApply(
       accounts.bytes() + slots.bytes() > bytesMax,
     provesRoot,
     finish(change) {
-      assert(provesRoot(), 'a state with a wrong root is not written')
+      assert(provesRoot(), 'a state with the wrong root must not be written')
       writeBlocks()
       writeState(proven?.latest ?? { accounts: accounts.take(), slots: slots.take() })
       writeTrie()
@@ -150,7 +155,10 @@ export function bulkApply(
   }
 }
 
-/** The newest first, so that an interruption leaves no hole. */
+/**
+ * Removes the blocks that an unfinished run left above the head, newest first so that an interruption leaves
+ * no gap.
+ */
 export function dropAboveHead(kv: KeyValue, compress: Compress): void {
   const { heads, catchingUpTo } = reading(kv, readStatus)
   if (catchingUpTo !== undefined) return
@@ -159,14 +167,20 @@ export function dropAboveHead(kv: KeyValue, compress: Compress): void {
   for (; last > heads.head.number; last--)
     kv.write((tx) => {
       const [header, receipts] = [readHeader(tx, last), readStoredReceipts(tx, last, { compress })]
-      assert(header !== undefined && receipts !== undefined, 'the rows of a block are written together')
+      assert(
+        header !== undefined && receipts !== undefined,
+        'the header and receipts of a block must be stored together',
+      )
       removeBlock(tx, header, receipts)
     })
 }
 
 function moveHead(tx: WriteTx, last: BlockRef, how: Writing, change: (writer: StoreWriter) => void): number {
   const status = readStatus(tx)
-  assert((status.catchingUpTo ?? 0) <= last.number, 'a run reaches the end of an interrupted one')
+  assert(
+    (status.catchingUpTo ?? 0) <= last.number,
+    'a bulk run must reach the last block of the interrupted run',
+  )
   status.sequence += 1
   status.heads = { ...status.heads, head: last }
   status.historyFrom = last.number
@@ -197,13 +211,17 @@ function writeValues(
     })
 }
 
-/** @throws Fault store/state-root */
+/**
+ * Checks the root of the rebuilt trie against the last block's header.
+ *
+ * @throws Fault store/state-root
+ */
 function refuseOtherRoot(root: Uint8Array, last: BlockRef, expected: Uint8Array): void {
   if (equalBytes(root, expected)) return
   const roots = { expected: toHex(expected), computed: toHex(root) }
   throw new Fault(
     'store/state-root',
-    `the state after block ${describeBlock(last)} has root ${roots.computed}, but its header has ${roots.expected}, and the store contains a part of this state: remove the store's folder to fill it again`,
+    `state root mismatch after block ${describeBlock(last)} (computed ${roots.computed}, header has ${roots.expected}), and part of this state is already stored: remove the store's directory to resync`,
     { number: last.number, hash: last.hash, ...roots },
   )
 }

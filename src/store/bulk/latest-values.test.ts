@@ -22,7 +22,7 @@ const keyOf = (bytes: number) =>
   })
 
 for (const bytes of [20, 52])
-  test(`for keys of ${bytes} bytes, the last value of each key equals that in a Map`, () => {
+  test(`LatestValues returns the same last values as a Map for keys of ${bytes} bytes`, () => {
     const latest = new LatestValues(bytes)
     const change = fc.tuple(keyOf(bytes), fc.uint8Array({ maxLength: 73 }))
     fc.assert(
@@ -43,7 +43,7 @@ for (const bytes of [20, 52])
     )
   })
 
-test('many changes of few keys fill several buffers, and no row crosses two of them', () => {
+test('LatestValues spreads many changes over several buffers without splitting a row', () => {
   const latest = new LatestValues(20)
   const value = new Uint8Array(255)
   for (let i = 0; i < 40_000; i++) {

@@ -1,18 +1,19 @@
 /**
- * Collects many changes in order and returns the last value of each key, approximately in key order. It uses
- * flat buffers and one native sort, because a Map with a million short keys would cost more than the writes
- * that it saves. All buffers have the same size, so adding one copies nothing.
+ * Deduplicates state changes for bulk apply: collects changes in order and returns the last value of each
+ * key, approximately in key order. It uses flat buffers and one native sort, because a Map with a million
+ * short keys would cost more than the writes that it saves. All buffers have the same size, so growing never
+ * copies them.
  */
 import { assert } from '#lib/assert.ts'
 import { release } from '#lib/bytes.ts'
 
-/** Limit of changes. The place of a change is a number of 21 bits. */
+/** Maximum number of changes. The index of a change must fit in 21 bits. */
 export const CHANGES_MAX = 2 ** 21
 const PLACE_BITS = 21
 const FIRST_CHANGES = 4_096
 /**
- * Size of a buffer in bits. The position of a row consists of its buffer's number and, in this many low bits,
- * the offset in the buffer. A row always fits in one buffer.
+ * Log2 of the buffer size. A row's position consists of its buffer's number and, in this many low bits, its
+ * offset in the buffer. A row always fits in one buffer.
  */
 const BUFFER_BITS = 22
 const BUFFER_BYTES = 2 ** BUFFER_BITS
@@ -44,7 +45,7 @@ export class LatestValues {
     return this.#count
   }
 
-  /** Memory that it holds until `clear`. */
+  /** Returns the bytes of memory held until `clear`. */
   bytes(): number {
     return this.#buffers.length * BUFFER_BYTES
   }
@@ -54,7 +55,7 @@ export class LatestValues {
     let from = 0
     for (let at = 0; at < rows.length; ) {
       const end = at + this.#keyBytes + 1 + (rows[at + this.#keyBytes] as number)
-      assert(end <= rows.length, 'packed values have their stated length')
+      assert(end <= rows.length, 'packed values must not be truncated')
       if (this.#length + end - from > BUFFER_BYTES) {
         this.#copy(rows.subarray(from, at))
         this.#buffers.push(new Uint8Array(BUFFER_BYTES))
@@ -76,12 +77,12 @@ export class LatestValues {
     this.#count = 0
   }
 
-  /** The last value of each key. The arrays are views. */
+  /** Yields the last value of each key. The arrays are views of the buffers. */
   *take(): Generator<LatestValue> {
     const order = this.#order()
     const words = new Uint32Array(order.buffer)
     for (let from = 0; from < order.length; ) {
-      // Little-endian words: the lowest bits of the low word are the place.
+      // The words are little-endian: the lowest bits of the low word are the change's index.
       const prefixHigh = words[2 * from + 1]
       const prefixLow = (words[2 * from] as number) >>> PLACE_BITS
       let to = from + 1
@@ -93,8 +94,8 @@ export class LatestValues {
   }
 
   /**
-   * One sortable number for each change: 43 bits of its key, from the bytes that differ most, then its place.
-   * Sorted.
+   * Returns one number per change, sorted: 43 bits of its key, taken from the bytes that differ most,
+   * followed by its index.
    */
   #order(): BigUint64Array {
     const order = new BigUint64Array(this.#count)
@@ -118,15 +119,15 @@ export class LatestValues {
   }
 
   /**
-   * The last value of each key, among changes that share the sorted bits. They are still in their original
-   * order.
+   * Yields the last value of each key among changes that share the same sort prefix. These changes are still
+   * in their original order.
    */
   *#lastOfEach(words: Uint32Array, from: number, to: number): Generator<LatestValue> {
     const places: number[] = []
     for (let i = from; i < to; i++) {
       const place = (words[2 * i] as number) & (CHANGES_MAX - 1)
       const last = places.length - 1
-      // Most often all are changes of one key.
+      // Usually all of them change the same key.
       if (last >= 0 && this.#compare(places[last] as number, place) === 0) places[last] = place
       else places.push(place)
     }
@@ -167,7 +168,7 @@ export class LatestValues {
   }
 
   #growStarts(): void {
-    assert(this.#count < CHANGES_MAX, 'changes are written before the limit is reached')
+    assert(this.#count < CHANGES_MAX, 'changes must be flushed before CHANGES_MAX is reached')
     const larger = new Uint32Array(Math.min(2 * this.#starts.length, CHANGES_MAX))
     larger.set(this.#starts)
     this.#starts = larger

@@ -24,7 +24,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 const KEYS = ['a-hot', 'b-other', 'c-one-that-is-longer', 'd-one-that-is-longer', 'e']
 const BLOCKS = 2_300
 
-/** Rows in the store, and the slow twin: the blocks that changed each key. */
+/** History rows in a store, paired with a reference model that lists the blocks that changed each key. */
 class Twin {
   readonly kv: KeyValue = memoryKeyValue()
   readonly changed: number[][] = KEYS.map(() => [])
@@ -64,7 +64,7 @@ class Twin {
       merged: this.head,
       historyFrom: this.historyFrom,
     })
-    // There is no trie, so no trie history has to get its own rows.
+    // There is no trie, so no trie history needs to be keyed first.
     this.widening = { ...next, keyed: keyedTo(next) }
     if (this.widening.moving === 0) return false
     this.kv.write((tx) => (this.widening = widen(tx, this.widening, rowsMax)))
@@ -115,7 +115,7 @@ function value(key: number, block: number): Uint8Array {
   return utf8(`${key} before ${block}`)
 }
 
-test('after any applying, undoing, pruning and moving, each key has its right value at each block', () => {
+test('valueBefore matches the model after any sequence of apply, undo, prune and widen', () => {
   const command = fc.oneof(
     {
       weight: 3,
@@ -170,7 +170,7 @@ test('after any applying, undoing, pruning and moving, each key has its right va
   )
 })
 
-test('after every step of moving rows, each key has its right value at each block', () => {
+test('valueBefore matches the model after every step of widening', () => {
   const twin = new Twin()
   twin.grow(BLOCKS, (key, block) => block % (37 * key) === key)
   const blocks = Array.from({ length: BLOCKS / 7 }, (_, i) => 7 * i)
@@ -183,11 +183,12 @@ test('after every step of moving rows, each key has its right value at each bloc
     [...levels].sort((a, b) => a - b),
     [0, 1, 2],
   )
-  // 1,024 blocks in one stretch of the third level; of the blocks behind them, those that are old enough.
+  // 1,024 blocks are in one third-level segment. Of the later blocks, those that are old enough have moved
+  // too.
   assert.deepEqual(twin.widening.from, [2_176, 1_024, 0])
 })
 
-test('an archive reaches the widest stretches, and a reader needs few steps to them', () => {
+test('an archive reaches the widest segments, so a historical read needs few seeks', () => {
   const twin = new Twin()
   for (let i = 0; i < 17; i++) twin.grow(1_000, (key, block) => block % (1_000 * key) === key)
   while (twin.step(64, 2_000));
@@ -212,7 +213,7 @@ test('an archive reaches the widest stretches, and a reader needs few steps to t
   twin.compare(Array.from({ length: 170 }, (_, i) => 100 * i))
 })
 
-test('nothing is moved while the history is too short', () => {
+test('widening moves nothing while the history is too short', () => {
   const twin = new Twin()
   for (let i = 0; i < 30; i++) {
     twin.grow(20, (key, block) => block % (10 * key) === key)
@@ -222,7 +223,7 @@ test('nothing is moved while the history is too short', () => {
   twin.compare(Array.from({ length: 128 }, (_, i) => twin.head - i))
 })
 
-test('rows of blocks above 2^28 do not collide with wider stretches', () => {
+test('history keys of blocks above 2^28 do not collide with wider segments', () => {
   const far = 2 ** 32 - 1
   const keys = Array.from({ length: LEVELS }, (_, level) => historyKey(utf8('k'), far, level))
   keys.forEach((key, i) => keys.forEach((other, j) => assert.equal(equalBytes(key, other), i === j)))

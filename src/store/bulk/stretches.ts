@@ -1,11 +1,12 @@
 /**
- * Decides where a row of history is stored. New rows go into short stretches of blocks, so that the rows of a
- * block share pages and pruning empties whole pages. But a reader searches one stretch after another, from
- * its block up to the head, and an archive has very many stretches.
+ * Partitions state history into segments: aligned block ranges whose number prefixes each history key. New
+ * rows go into short segments, so that the rows of a block share pages and pruning frees whole pages.
+ * However, a reader searches every segment from its block up to the head, and an archive would have very
+ * many.
  *
- * So, while the applier is idle, the rows of several old stretches move into one wider stretch, and later
- * into even wider ones. A reader then searches a few short stretches near the head and a few wide ones
- * further back. A key's older changes move first, so a reader asks the wider stretch first.
+ * So while the applier is idle, it compacts several old segments into a wider one, and later into wider ones
+ * still (widening). A reader then searches a few short segments near the head and a few wide ones further
+ * back. A key's older changes move first, so during a move a reader checks the wider segment first.
  */
 import { assert } from '#lib/assert.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
@@ -13,17 +14,17 @@ import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
 import { findEntry, STATE_HISTORY, TRIE_HISTORY, valueOf } from '#store/history/history-runs.ts'
 import { moveToRun } from '#store/history/runs.ts'
 
-/** Blocks in a stretch of each level, as exponents of two. */
+/** Log2 of the number of blocks per segment, for each level. */
 const SHIFTS = [4, 7, 10, 13] as const
 export const LEVELS = SHIFTS.length
 const LEVEL_AT = 2 ** 28
 
-/** A level is used only if the history is at least this many stretches long. */
+/** A level is used only if the history spans at least this many of its segments. */
 const KEPT_STRETCHES = 2
 
 export type HistoryTable = 'history' | 'trieHistory'
 
-/** The progress of widening; part of the store's status. */
+/** The progress of compacting history into wider segments. It is part of the store's status. */
 export interface Widening {
   /**
    * One block number for each level above the first, in ascending order of levels. Rows of blocks below it
@@ -45,8 +46,8 @@ const STRETCH_BYTES = 4
 const BLOCK_BYTES = 4
 
 /**
- * `stretch 4 ‖ tagged key ‖ block 4`: the key of the history row for a changed key. New rows are written at
- * level 0.
+ * Builds the history key of a changed key: `segment 4 ‖ tagged key ‖ block 4`. New rows are written at level
+ * 0.
  */
 export function historyKey(tagged: Uint8Array, block: number, level = 0): Uint8Array {
   const key = new Uint8Array(STRETCH_BYTES + tagged.length + BLOCK_BYTES)
@@ -56,12 +57,12 @@ export function historyKey(tagged: Uint8Array, block: number, level = 0): Uint8A
   return key
 }
 
-/** The run that gets the history of a block when it is merged. */
+/** Returns the prefix of the run that receives a block's history when the block is merged. */
 export function newestRun(block: number): Uint8Array {
   return u32(stretchOf(block, 0))
 }
 
-/** The key of a row of the state's history whose stretch ends at or below `block`. */
+/** Returns the key of a state history row whose segment ends at or below `block`, if there is one. */
 export function rowOfOldStretch(tx: Pick<ReadTx, 'seek'>, block: number): Uint8Array | undefined {
   for (let level = 0; level < LEVELS; level++) {
     const key = tx.seek('history', u32(stretchOf(0, level)))?.key
@@ -79,22 +80,24 @@ function blocksOf(level: number): number {
   return 2 ** (SHIFTS[level] as number)
 }
 
-/** The level of a block's rows. During a move, some of them are already one level higher. */
+/** Returns the level of a block's rows. During a move, some of them are already one level higher. */
 function levelOf(block: number, { from }: Widening): number {
   let level = 0
   while (level < from.length && block < (from[level] as number)) level++
   return level
 }
 
-/** The first block of the next stretch to fill at a level. */
+/** Returns the first block of the next segment to fill at a level. */
 function nextOf(level: number, { from }: Widening): number {
   return from[level - 1] as number
 }
 
 /**
- * The value of a key at block `number`: the previous value in the first later change. Undefined where the key
- * did not change up to the head. Valid until the next call.
- * @param probe a {@link historyKey} for the key; its stretch and block are overwritten
+ * Looks up the value of a key at block `number`, which is the previous value recorded by its first later
+ * change.
+ *
+ * @param probe a {@link historyKey} for the key; its segment and block are overwritten
+ * @returns a view that is valid until the next call, or undefined if the key has not changed up to the head
  */
 export function valueBefore(
   tx: Pick<ReadTx, 'seek'>,
@@ -120,7 +123,7 @@ export function valueBefore(
   return undefined
 }
 
-/** About how many stretches {@link valueBefore} searches for a key that did not change. */
+/** Estimates how many segments {@link valueBefore} searches for a key that has not changed. */
 export function countStretches({ number, head, widening }: Parameters<typeof valueBefore>[3]): number {
   let count = 0
   let below = head + 1
@@ -132,7 +135,7 @@ export function countStretches({ number, head, widening }: Parameters<typeof val
   return count
 }
 
-/** Every stretch that may have rows of the blocks above `number`. */
+/** Lists every segment that may hold rows of the blocks above `number`. */
 export function stretchesAbove({ number, head, widening }: Parameters<typeof valueBefore>[3]): number[] {
   const up = widening.moving
   const stretches = up === 0 ? [] : [stretchOf(nextOf(up, widening), up)]
@@ -178,20 +181,20 @@ export function removeHistory(
 }
 
 /**
- * The other levels where a row can be. It is one level higher during a move, and lower if its stretch was
- * skipped because it was partly pruned.
+ * Lists the other levels at which a row can be: one higher during a move, or lower if its segment was skipped
+ * because it was partly pruned.
  */
 function otherLevels(level: number): number[] {
   const below = Array.from({ length: level }, (_, i) => level - 1 - i)
   return [level + 1, ...below].filter((each) => each < LEVELS)
 }
 
-/** The trie's history must have rows for each key up to this block before rows are moved. */
+/** Returns the block up to which the trie's history must have one row per key before rows can be moved. */
 export function keyedTo(widening: Widening): number {
   return widening.moving === 1 ? nextOf(1, widening) + blocksOf(1) : nextOf(1, widening)
 }
 
-/** Decides the next move: skips pruned stretches, and selects one that is old enough. */
+/** Plans the next move: skips pruned segments and selects one that is old enough. */
 export function nextWidening(
   widening: Widening,
   { finalized, historyFrom, merged }: Readonly<Record<'finalized' | 'historyFrom' | 'merged', number>>,
@@ -212,11 +215,11 @@ export function nextWidening(
   return { from: passed, moving: ready + 1, keyed: Math.max(keyed, passed[0] as number) }
 }
 
-/** Moves about `rowsMax` entries into the stretch that {@link nextWidening} selected. */
+/** Moves about `rowsMax` entries into the segment that {@link nextWidening} selected. */
 export function widen(tx: WriteTx, widening: Widening, rowsMax: number): Widening {
   const { from, moving, keyed } = widening
-  assert(moving > 0, 'a stretch is selected before rows are moved')
-  assert(keyed >= keyedTo(widening), 'the history of the trie is keyed before rows are moved')
+  assert(moving > 0, 'a segment must be selected before rows are moved')
+  assert(keyed >= keyedTo(widening), 'trie history must be keyed before rows are moved')
   const [first, narrow] = [nextOf(moving, widening), blocksOf(moving - 1)]
   const runs = {
     from: Array.from({ length: blocksOf(moving) / narrow }, (_, i) =>

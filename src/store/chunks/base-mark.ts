@@ -1,6 +1,7 @@
 /**
- * The row of a store that names the snapshot under it. A key without a row in the store has the snapshot's value at
- * every block from `sweptAt` on. So any snapshot of such a block can take its place, in one transaction.
+ * The base marker: the row that identifies the snapshot on which a store is based. A key without a row in the
+ * store has the snapshot's value at every block from `sweptAt` on. A snapshot of any such block can therefore
+ * replace the base in a single transaction.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { fromHex, toHex, utf8 } from '#lib/bytes.ts'
@@ -10,11 +11,11 @@ import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 export const BASE_KEY = utf8('base')
 
 export interface BaseMark {
-  /** Of the manifest. */
+  /** The id of the snapshot's manifest. */
   readonly id: string
   readonly block: BlockRef
   readonly sweptAt: number
-  /** The tagged key at which the sweep goes on (sweep.ts). Empty when it is done. */
+  /** The tagged key at which the sweep resumes (sweep.ts). Empty once the sweep is done. */
   readonly next: Uint8Array
 }
 

@@ -1,10 +1,12 @@
 /**
- * A chunk is an immutable file of sorted rows: data pages, index pages, and a root page (page.ts). A row of the root
- * points to an index page, and a row of that to a data page. Its key is not below any key there, and below all later ones.
+ * Writes and reads snapshot chunks. A chunk is an immutable file of sorted rows, made of data pages, index
+ * pages and a root page (page.ts). Each root row points to an index page, and each index row to a data page.
+ * A pointer's key is at least as large as every key in its page, and smaller than all later keys.
  *
  *   pointer = offset 4 ‖ length 4 ‖ CRC-32C 4 ‖ optional Bloom filter of the page's keys
  *
- * The manifest has the pointer to the root. So a reader can check one page without reading the whole chunk.
+ * The manifest holds the pointer to the root, so a reader can verify one page without reading the whole
+ * chunk.
  */
 import { compareBytes, concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { assert } from '#lib/assert.ts'
@@ -15,13 +17,13 @@ import { decodePage, encodePage, sharedBytes } from './page.ts'
 
 const PAGE_BYTES = 2_048
 const POINTER_BYTES = 12
-/** One false positive in 80. */
+/** These parameters give a false positive rate of 1 in 80. */
 const [FILTER_BITS_A_KEY, FILTER_PROBES] = [10, 4]
 
 export type Checksum = (bytes: Uint8Array) => number
 
 export interface Blob {
-  /** SHA-256 of the bytes, 64 digits. */
+  /** SHA-256 of the content, as 64 hex digits. */
   readonly hash: string
   readonly bytes: number
 }
@@ -32,26 +34,30 @@ export interface Chunk extends Blob {
   readonly root: Hex
 }
 
+/** Builds one chunk in memory from rows in ascending key order. */
 export class ChunkWriter {
   readonly #out = new ByteWriter()
   readonly #checksum: Checksum
   readonly #data: Level
   #first: Uint8Array | undefined
 
-  /** @param filters for chunks that lack most of the keys that are looked for. Keys must be hashes then. */
+  /**
+   * @param filters whether to add Bloom filters, which help if most lookups miss the chunk. They require
+   *   hashed keys.
+   */
   constructor(checksum: Checksum, filters: 'filters' | 'none') {
     this.#checksum = checksum
     this.#data = { rows: [], bytes: 0, pointers: [], hasFilters: filters === 'filters' }
   }
 
-  /** Keys must ascend. Returns about the size of the chunk so far. */
+  /** Appends a row and returns the approximate size of the chunk in bytes. Keys must ascend. */
   add(row: Row): number {
     this.#first ??= row.key
     this.#add(this.#data, row)
     return this.#out.length + this.#data.bytes
   }
 
-  /** Undefined without rows. */
+  /** Writes the index and root pages and returns the chunk, or undefined if no row was added. */
   finish(): (Omit<Chunk, keyof Blob> & { readonly content: Uint8Array }) | undefined {
     const last = this.#data.rows.at(-1)?.key
     if (this.#first === undefined || last === undefined) return undefined
@@ -67,7 +73,7 @@ export class ChunkWriter {
     const last = level.rows.at(-1)?.key
     const shared = last === undefined ? 0 : sharedBytes(last, row.key)
     const bytes = 3 + row.key.length - shared + row.value.length
-    assert((row.key[shared] ?? -1) > (last?.[shared] ?? -1), 'the keys of a chunk ascend')
+    assert((row.key[shared] ?? -1) > (last?.[shared] ?? -1), 'chunk keys must be in ascending order')
     if (last !== undefined && level.bytes + bytes > PAGE_BYTES) {
       const short = row.key.slice(0, shared + 1)
       this.#endPage(level, level === this.#data && compareBytes(short, row.key) < 0 ? short : last)
@@ -98,7 +104,11 @@ interface Level {
   readonly hasFilters: boolean
 }
 
-/** All rows, those of one index page at a time. @throws Fault snapshot/damaged */
+/**
+ * Yields all rows of a chunk, in one batch per index page.
+ *
+ * @throws Fault snapshot/damaged if a page fails its checksum
+ */
 export function* rowsOfChunk(
   { hash, root }: Chunk,
   content: Uint8Array,
@@ -107,7 +117,7 @@ export function* rowsOfChunk(
   const pageAt = (pointer: Uint8Array): Uint8Array => {
     const page = content.subarray(offsetOf(pointer), offsetOf(pointer) + lengthOf(pointer))
     if (isPageOf(pointer, page, checksum)) return page
-    throw new Fault('snapshot/damaged', `a page of the chunk ${hash} has a wrong checksum`, { hash })
+    throw new Fault('snapshot/damaged', `page checksum mismatch in chunk ${hash}`, { hash })
   }
   for (const index of decodePage(pageAt(fromHex(root)))) {
     const rows: Row[] = []
@@ -123,7 +133,7 @@ export function isPageOf(pointer: Uint8Array, page: Uint8Array, checksum: Checks
   return page.length === lengthOf(pointer) && checksum(page) === getU32(pointer, 8)
 }
 
-/** False where the pointer's filter rules the key out. */
+/** Returns false if the pointer's Bloom filter rules the key out. */
 export function mayHave(pointer: Uint8Array, key: Uint8Array): boolean {
   if (pointer.length === POINTER_BYTES) return true
   for (let probe = 0; probe < FILTER_PROBES; probe++) {
@@ -143,7 +153,7 @@ function withFilter(bare: Uint8Array, rows: readonly Row[]): Uint8Array {
   return pointer
 }
 
-/** From both ends of the key, because contracts share the hashes of their slots. */
+/** Derives a filter bit from both ends of the key, because different contracts share slot hashes. */
 function bitOf(pointer: Uint8Array, key: Uint8Array, probe: number): number {
   const hash = (getU32(key, 4 * probe) ^ getU32(key, key.length - 4 - 4 * probe)) >>> 1
   return 8 * POINTER_BYTES + (hash % (8 * (pointer.length - POINTER_BYTES)))

@@ -1,4 +1,7 @@
-/** Makes a store from a snapshot. Its identity is written last, so a store that was interrupted counts as empty. */
+/**
+ * Initialises a store from a snapshot. The identity is written last, so a store whose initialisation was
+ * interrupted counts as empty.
+ */
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { concatBytes } from '#lib/bytes.ts'
 import type { Compress } from '#io/compress.ts'
@@ -20,7 +23,7 @@ import { kindOf, splitPlainKey } from './keys.ts'
 import type { SortedRows } from './sorted-rows.ts'
 import { standOn } from './sweep.ts'
 
-/** An empty top on the snapshot with this id. All that the store had is removed. */
+/** Clears the store and starts an empty local layer on top of the snapshot with this id. */
 export function beginOnSnapshot(kv: KeyValue, id: string, point: JoinPoint): void {
   emptyStore(kv)
   kv.write((tx) => {
@@ -31,13 +34,17 @@ export function beginOnSnapshot(kv: KeyValue, id: string, point: JoinPoint): voi
 
 export interface WholeSnapshot {
   readonly point: JoinPoint
-  /** With plain keys. */
+  /** The state rows, with plain keys. */
   readonly state: SortedRows
-  /** Ascending, up to the block of the point. Each batch is a transaction. */
+  /** Blocks in ascending order, up to the join point's block. Each batch is written in one transaction. */
   readonly blocks: AsyncIterable<readonly Frame[]>
 }
 
-/** A store with all the state in its own tables. All that it had is removed. @throws Fault store/state-root */
+/**
+ * Clears the store and imports a snapshot's full state and blocks into its own tables.
+ *
+ * @throws Fault store/state-root if `trie` is set and the state does not match the header's root
+ */
 export async function fillFromSnapshot(
   kv: KeyValue,
   { point, state, blocks }: WholeSnapshot,

@@ -1,4 +1,7 @@
-/** Reads single keys of a snapshot from its chunks in place. Each page is checked before it is used. */
+/**
+ * Point lookups in a snapshot: reads single keys directly from its chunk files. Each page is verified against
+ * its checksum before use.
+ */
 import { compareBytes, fromHex, shortLived } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
 import type { ObjectFiles } from '#io/storage/objects.ts'
@@ -11,18 +14,23 @@ const CACHED_PAGES_MAX = 4_096
 const ABSENT = new Uint8Array(0)
 const MISSING = Symbol('missing')
 
-/** Empty where the key is absent. Undefined where a chunk that may have it is not here, or is damaged. */
+/**
+ * Reads one key. The result is empty if the key is absent, and undefined if a chunk that may hold it is
+ * unavailable or corrupt.
+ */
 export type ReadKey = (key: Uint8Array) => Uint8Array | undefined
 
 export interface LookupParts {
-  /** Asked in this order. */
+  /** The locations of the snapshot's files, tried in this order. */
   readonly places: readonly ObjectFiles[]
   readonly checksum: Checksum
-  /** Told the name of each object that the first place could not give. */
+  /** Called with the name of each object that the first location could not provide. */
   readonly wanted: (name: string) => void
 }
 
-/** Returns the reader of the snapshot with an id. It keeps the one that was asked for last. */
+/**
+ * Creates a function that returns the key reader for a snapshot id. The most recently used reader is cached.
+ */
 export function openLookups(parts: LookupParts): (id: string) => ReadKey {
   let last: { readonly id: string; readonly read: ReadKey } | undefined
   return (id) => {
@@ -80,11 +88,11 @@ export function createLookup(layers: readonly Run[], parts: LookupParts): ReadKe
 interface OpenChunk {
   readonly name: string
   readonly root: Uint8Array
-  /** By offset. */
+  /** Cached index pages, by offset. */
   readonly pages: Map<number, Uint8Array>
 }
 
-/** Finds the only chunk of a run that can have a key. */
+/** Creates a binary search that returns the only chunk of `run` that can hold a key. */
 export function chunkFinder(run: Run): (key: Uint8Array) => Chunk | undefined {
   const lasts: Uint8Array[] = []
   return (key) => {

@@ -1,11 +1,14 @@
-/** The list of a snapshot's chunks, as JSON. Its id is the keccak-256 of its bytes. docs/snapshots.md has the format. */
+/**
+ * The snapshot manifest: a JSON document that lists a snapshot's chunks. Its id is the keccak-256 hash of its
+ * bytes. See docs/snapshots.md for the format.
+ */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Blob, Chunk } from './chunk.ts'
 
-/** Of manifests and chunks. It does not change with the schema of the store. */
+/** Format version of manifests and chunks. It is independent of the store's schema. */
 const SCHEMA = 1
 
 /** Chunks whose keys ascend from one to the next. */
@@ -14,48 +17,61 @@ export type Run = readonly Chunk[]
 export interface Manifest {
   readonly id: string
   readonly cluster: string
-  /** Decimal. */
+  /** The chain id in decimal. */
   readonly chainId: string
   readonly generation: number
-  /** RecordLog.identity. */
+  /** The feed's identity (`RecordLog.identity`). */
   readonly feed: string
-  /** The next record to read. */
+  /** The feed position of the next record to read. */
   readonly position: number
   readonly block: BlockRef
   readonly stateRoot: Hex
-  /** Milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   readonly takenAtMs: number
-  /** Of a cluster that began at the genesis: the value of an account or slot begins with its plain key. */
+  /**
+   * True if each account or slot value starts with its plain key, as in a cluster that started from genesis.
+   */
   readonly hasPlainKeys: boolean
-  /** The base, and then the layers from old to new. Keys are those of keys.ts, and an empty value removes its key. */
+  /**
+   * The base layer, followed by the other layers from oldest to newest. Keys are encoded as in keys.ts, and
+   * an empty value deletes its key.
+   */
   readonly layers: readonly Run[]
-  /** Number (4 bytes) → frame without a delta. */
+  /** Maps a block number (4 bytes) to its frame without the delta. */
   readonly blocks: Run
-  /** Hashes of the chunks that the newest blocks used, the busiest first. */
+  /** Hashes of the chunks that the newest blocks accessed, most used first. */
   readonly hot: readonly string[]
-  /** store/base-state/join-point.ts. */
+  /** The encoded join point (store/base-state/join-point.ts). */
   readonly joinPoint: Blob
-  /** What a master knows of the feed up to `position`. */
+  /** A master's checkpoint of the feed up to `position`. */
   readonly checkpoint?: Blob | undefined
 }
 
+/** Returns the object name of the manifest with this id. */
 export const manifestName = (id: string): string => `manifests/${id}`
+/** Returns the object name of the chunk with this hash. */
 export const chunkName = (hash: string): string => `chunks/${hash}`
 
+/** Encodes manifest fields as JSON with the current schema, and returns the bytes and their id. */
 export function encodeManifest(fields: object): { readonly id: string; readonly bytes: Uint8Array } {
   const bytes = utf8(JSON.stringify({ schema: SCHEMA, ...fields }))
   return { id: idOf(bytes), bytes }
 }
 
-/** @throws Fault snapshot/damaged, snapshot/schema */
+/**
+ * Verifies a manifest's bytes against its id and decodes them.
+ *
+ * @throws Fault snapshot/damaged if the hash differs or the bytes are not JSON
+ * @throws Fault snapshot/schema if this release cannot read the schema
+ */
 export function decodeManifest<T = Manifest>(id: string, bytes: Uint8Array): T {
   if (idOf(bytes) !== id)
-    throw new Fault('snapshot/damaged', `the manifest ${id} does not have the hash that is its name`, { id })
+    throw new Fault('snapshot/damaged', `manifest ${id} is corrupt: its hash does not match its id`, { id })
   const { schema, ...fields } = objectIn(id, bytes)
   if (schema === SCHEMA) return { ...fields, id } as T
   throw new Fault(
     'snapshot/schema',
-    `the snapshot ${id} has schema ${schema}, and this release reads ${SCHEMA}: use the release that wrote it`,
+    `snapshot ${id} has unsupported schema ${schema} (this release reads ${SCHEMA}): use the release that wrote it`,
     { id },
   )
 }
@@ -68,10 +84,14 @@ function objectIn(id: string, bytes: Uint8Array): { readonly schema?: unknown } 
   }
 }
 
+/**
+ * Lists every blob that a manifest references: state chunks, block chunks, the join point and any checkpoint.
+ */
 export function blobsOf({ layers, blocks, joinPoint, checkpoint }: Omit<Manifest, 'id'>): Blob[] {
   return [...layers.flat(), ...blocks, joinPoint, ...(checkpoint ? [checkpoint] : [])]
 }
 
+/** Returns the total size of the blobs in bytes. */
 export function bytesOf(blobs: readonly Blob[]): number {
   return blobs.reduce((sum, { bytes }) => sum + bytes, 0)
 }

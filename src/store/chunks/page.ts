@@ -1,5 +1,6 @@
 /**
- * Sorted rows in a few kilobytes. A key leaves out the bytes that it shares with the key before it, as in LevelDB.
+ * Encodes and searches the pages of a snapshot chunk. A page is a few kilobytes of sorted rows with
+ * prefix-compressed keys, as in LevelDB: each key omits the bytes that it shares with the previous key.
  *
  *   row = shared 1 ‖ length of the rest 1 ‖ rest of the key ‖ length of the value (LEB128) ‖ value
  */
@@ -22,7 +23,7 @@ export function encodePage(rows: readonly Row[], out = new ByteWriter()): ByteWr
   return out
 }
 
-/** The values are views of the page. */
+/** Decodes a page and appends its rows to `rows`. The values are views of the page. */
 export function decodePage(page: Uint8Array, rows: Row[] = []): Row[] {
   let before = new Uint8Array(0)
   for (let at = 0; at < page.length; at = endOfValue(page, at)) {
@@ -35,13 +36,16 @@ export function decodePage(page: Uint8Array, rows: Row[] = []): Row[] {
   return rows
 }
 
-/** A view of the value of `key`. With `orNext`, that of the first greater key where the page lacks it. */
+/**
+ * Returns a view of the value of `key`. With `orNext`, a key that is not in the page yields the value of the
+ * next greater key.
+ */
 export function findInPage(
   page: Uint8Array,
   key: Uint8Array,
   wanted: 'exact' | 'orNext',
 ): Uint8Array | undefined {
-  // The last row was below the key, and shared `matched` bytes with it.
+  // Invariant: the previous row sorted below the key and shared `matched` bytes with it.
   for (let at = 0, matched = 0; at < page.length; ) {
     const shared = page[at] as number
     const end = at + 2 + (page[at + 1] as number)

@@ -1,4 +1,7 @@
-/** Streams of rows in the order of their keys. They come in batches, because a promise for each row would cost more than the row. */
+/**
+ * Merges and compares streams of rows that are sorted by key. Rows arrive in batches, because a promise per
+ * row would cost more than processing the row.
+ */
 import { compareBytes, equalBytes } from '#lib/bytes.ts'
 import type { Row } from '#io/storage/key-value.ts'
 
@@ -6,18 +9,19 @@ export type SortedRows = AsyncIterable<readonly Row[]> | Iterable<readonly Row[]
 
 const REMOVED = new Uint8Array(0)
 
-/** Of equal keys, the row of the last stream. */
+/** Merges sorted streams into one. If several have the same key, the row of the last stream wins. */
 export function overlay(streams: readonly SortedRows[]): SortedRows {
   return streams.length === 0
     ? []
     : streams.reduceRight((above, below) => zip(below, above, (older, newer) => newer ?? older))
 }
 
+/** Filters out deletions, which are rows with an empty value. */
 export async function* withoutRemoved(stream: SortedRows): SortedRows {
   for await (const rows of stream) yield rows.filter(({ value }) => value.length > 0)
 }
 
-/** The layer that turns one state into another. */
+/** Computes the layer that turns the state `before` into `after`. Deleted keys get an empty value. */
 export function difference(before: SortedRows, after: SortedRows): SortedRows {
   return zip(before, after, (older, newer) => {
     if (older === undefined) return newer
@@ -59,7 +63,7 @@ class Cursor {
       Symbol.asyncIterator in stream ? stream[Symbol.asyncIterator]() : stream[Symbol.iterator]()
   }
 
-  /** The next row is not known before `fill`. */
+  /** Reports whether the current batch is used up, so that `fill` must be called before the next row. */
   isDry(): boolean {
     return !this.#isOver && this.#at === this.#rows.length
   }

@@ -1,4 +1,7 @@
-/** Proves the rows of a snapshot against a state root, in one pass. Only the hashes of the codes are held in memory. */
+/**
+ * Verifies a snapshot's rows against its state root in a single pass. Only the code hashes are held in
+ * memory.
+ */
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { RootBuilder } from '#chain/trie/root-builder.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -15,7 +18,13 @@ import type { SortedRows } from './sorted-rows.ts'
 
 export type Counts = Record<'accounts' | 'slots' | 'codes', number>
 
-/** @throws Fault snapshot/unproven */
+/**
+ * Recomputes the state root from sorted rows and compares it with `stateRoot`. Also checks that all
+ * referenced code is present and that code and plain keys match their hashes.
+ *
+ * @returns the number of accounts, slots and codes
+ * @throws Fault snapshot/unproven on any mismatch
+ */
 export async function proveRows(
   stream: SortedRows,
   { stateRoot, hasPlainKeys }: Pick<Manifest, 'stateRoot' | 'hasPlainKeys'>,
@@ -26,7 +35,7 @@ export async function proveRows(
       if (kindOf(row.key) === 'code') prover.code(row)
       else prover.leaf(row.key, hasPlainKeys ? provenValue(row) : row.value)
   const root = toHex(prover.root())
-  if (root !== stateRoot) throw unproven(`its root is ${root}, and the header has ${stateRoot}`)
+  if (root !== stateRoot) throw unproven(`computed root ${root}, header has ${stateRoot}`)
   return prover.counts
 }
 
@@ -34,13 +43,13 @@ class Prover {
   readonly counts: Counts = { accounts: 0, slots: 0, codes: 0 }
   readonly #accounts = new RootBuilder()
   readonly #storage = new RootBuilder()
-  /** False: an account names the code, and it has not come yet. */
+  /** By code hash. False means that an account references the code, but it has not been seen yet. */
   readonly #hasCode = new Map<Hex, boolean>()
   #owner: Row | undefined
 
   code({ key, value }: Row): void {
     const hash = toHex(key, 0, HASH_BYTES)
-    if (toHex(keccak256(value)) !== hash) throw unproven(`the code ${hash} has another hash`)
+    if (toHex(keccak256(value)) !== hash) throw unproven(`code ${hash} does not match its hash`)
     this.#hasCode.set(hash, true)
     this.counts.codes++
   }
@@ -48,7 +57,7 @@ class Prover {
   leaf(key: Uint8Array, value: Uint8Array): void {
     if (kindOf(key) === 'slot') {
       if (this.#owner === undefined || sharedBytes(this.#owner.key, key) < HASH_BYTES)
-        throw unproven(`the slot ${toHex(key)} has no account`)
+        throw unproven(`slot ${toHex(key)} has no account`)
       this.#storage.leaf(key.slice(HASH_BYTES), encodeRlp(value))
       this.counts.slots++
       return
@@ -61,7 +70,7 @@ class Prover {
   }
 
   root(): Uint8Array {
-    for (const [hash, isThere] of this.#hasCode) if (!isThere) throw unproven(`it lacks the code ${hash}`)
+    for (const [hash, isThere] of this.#hasCode) if (!isThere) throw unproven(`code ${hash} is missing`)
     this.#finishOwner()
     return this.#accounts.root()
   }
@@ -74,9 +83,9 @@ class Prover {
 function provenValue(row: Row): Uint8Array {
   const { plain, value } = splitPlainKey(row)
   if (equalBytes(keccak256(plain), row.key.slice(-HASH_BYTES))) return value
-  throw unproven(`the key ${toHex(plain)} has another hash`)
+  throw unproven(`plain key ${toHex(plain)} does not match its hashed key`)
 }
 
 function unproven(why: string): Fault {
-  return new Fault('snapshot/unproven', `the state is not that of its block: ${why}`)
+  return new Fault('snapshot/unproven', `snapshot state does not match its block: ${why}`)
 }

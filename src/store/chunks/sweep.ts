@@ -1,6 +1,7 @@
 /**
- * Folds the top of a store into a newer snapshot. One transaction names the new snapshot. Then a sweep removes, in small
- * steps, each row whose value the snapshot has too. No step changes an answer, so it can stop anywhere.
+ * Rebases a store's local layer onto a newer snapshot. One transaction switches to the new snapshot. A sweep
+ * then deletes, in small steps, every local row whose value the snapshot also has. No step changes the result
+ * of a read, so the sweep can stop at any point.
  */
 import { assert } from '#lib/assert.ts'
 import { concatBytes, equalBytes } from '#lib/bytes.ts'
@@ -17,16 +18,23 @@ import type { ReadKey } from './lookup.ts'
 
 export interface Sweeping {
   readonly chunks: (id: string) => ReadKey
-  /** Asked after each row. */
+  /** Called after each row. Returning false ends the step. */
   readonly goesOn: () => boolean
 }
 
-/** The block must be final and on the store's chain. */
+/**
+ * Makes a snapshot the store's base layer and restarts the sweep at `next`. Its block must be finalized and
+ * canonical.
+ */
 export function standOn(tx: WriteTx, { id, block }: Pick<BaseMark, 'id' | 'block'>, next = FIRST_ROW): void {
-  assert(block.number >= (readBaseMark(tx)?.sweptAt ?? 0), 'a new base has the values of all swept rows')
+  assert(
+    block.number >= (readBaseMark(tx)?.sweptAt ?? 0),
+    'a new base snapshot must not be older than the swept rows',
+  )
   putBaseMark(tx, { id, block, sweptAt: block.number, next })
 }
 
+/** Runs one step of the sweep, and records in the base marker where the next step resumes. */
 export function sweep(
   tx: WriteTx,
   { status, cache }: { readonly status: Readonly<Status>; readonly cache: WaitingCache },
@@ -36,8 +44,8 @@ export function sweep(
   if (mark === undefined || mark.next.length === 0) return
   const [read, waiting] = [chunks(mark.id), cache.at(tx, status)]
   const final = placeOf(Math.max(status.heads.finalized.number, status.historyFrom), status, waiting)
-  // Undo needs the row of a key that changed above the final block. A key in a waiting block would get its
-  // row again.
+  // Undo needs the row of a key that changed above the finalized block, and a key in a diff layer would get
+  // its row back at the next merge.
   const isSettled = (key: Uint8Array): boolean =>
     waitingBefore(waiting, key) === undefined &&
     valueBefore(tx, 'history', historyKey(key, 0), final) === undefined
@@ -54,7 +62,7 @@ export function sweep(
   putBaseMark(tx, { ...mark, sweptAt, next: row?.key ?? new Uint8Array(0) })
 }
 
-/** A copy of the first row from a tagged key on. */
+/** Returns a copy of the first state row at or after a tagged key. */
 function rowFrom(tx: WriteTx, tagged: Uint8Array): Row | undefined {
   const row = tx.seek(tableOf(tagged), tagged.slice(1))
   if (row !== undefined) return { key: concatBytes(tagged.slice(0, 1), row.key), value: row.value.slice() }

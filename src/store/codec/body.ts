@@ -1,6 +1,6 @@
 /**
- * The stored form of a block's body: senders, canonical transactions, ommers and withdrawals. All other
- * fields are derived from these.
+ * Storage encoding of a block body: senders, transactions in their canonical encoding, ommers and
+ * withdrawals. All other fields are derived from these.
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import type { Block, Withdrawal } from '#chain/block/frame.ts'
@@ -9,14 +9,14 @@ import { ByteReader, ByteWriter, getU32 } from './bytes.ts'
 /** A body before its transactions and ommers are decoded. */
 export interface Body {
   readonly senders: readonly Address[]
-  /** Canonical bytes. */
+  /** Each transaction in its canonical encoding. */
   readonly transactions: readonly Uint8Array[]
-  /** RLP. */
+  /** The RLP of each ommer header. */
   readonly ommers: readonly Uint8Array[]
   readonly withdrawals?: readonly Withdrawal[]
 }
 
-/** Initial room for all parts except transactions; in most blocks these are withdrawals. */
+/** Initial capacity for everything except transactions, which in most blocks means withdrawals. */
 const FIRST_BYTES = 256
 const ADDRESS_BYTES = 20
 

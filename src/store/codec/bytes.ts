@@ -1,10 +1,10 @@
 /**
- * Writes and reads the store's byte layouts: big-endian integers, and byte strings with a length prefix of
- * four bytes.
+ * Binary encoding primitives of the store: big-endian integers, and byte strings with a four-byte length
+ * prefix.
  */
 import { assert } from '#lib/assert.ts'
 
-/** The four bytes of a block number or index. */
+/** Encodes an unsigned 32-bit integer, such as a block number or index, as four big-endian bytes. */
 export function u32(value: number): Uint8Array {
   const out = new Uint8Array(4)
   putU32(out, 0, value)
@@ -12,15 +12,19 @@ export function u32(value: number): Uint8Array {
 }
 
 export function putU32(out: Uint8Array, at: number, value: number): void {
-  assert(value >= 0 && value <= 0xffff_ffff && Number.isInteger(value), 'a stored integer has 32 bits')
+  assert(
+    value >= 0 && value <= 0xffff_ffff && Number.isInteger(value),
+    'a stored integer must fit in 32 unsigned bits',
+  )
   out[at] = value >>> 24
   out[at + 1] = value >>> 16
   out[at + 2] = value >>> 8
   out[at + 3] = value
 }
 
+/** Reads a big-endian unsigned 32-bit integer at offset `at`. */
 export function getU32(bytes: Uint8Array, at: number): number {
-  assert(at + 4 <= bytes.length, 'a row is as long as its layout says')
+  assert(at + 4 <= bytes.length, 'a row must not be shorter than its layout')
   return (
     (((bytes[at] as number) << 24) |
       ((bytes[at + 1] as number) << 16) |
@@ -63,13 +67,13 @@ export class ByteWriter {
     this.#bytes.set(bytes, at)
   }
 
-  /** Length, then bytes. */
+  /** Writes a four-byte length, followed by the bytes. */
   sized(bytes: Uint8Array): void {
     this.u32(bytes.length)
     this.raw(bytes)
   }
 
-  /** The written bytes; a view. */
+  /** Returns a view of the bytes written so far. */
   done(): Uint8Array {
     return this.#bytes.subarray(0, this.#length)
   }
@@ -101,7 +105,7 @@ export class ByteReader {
   }
 
   u8(): number {
-    assert(!this.ended, 'a row is as long as its layout says')
+    assert(!this.ended, 'a row must not be shorter than its layout')
     return this.#bytes[this.#at++] as number
   }
 
@@ -118,7 +122,7 @@ export class ByteReader {
   raw(length: number): Uint8Array {
     const from = this.#at
     this.#at += length
-    assert(this.#at <= this.#bytes.length, 'a row is as long as its layout says')
+    assert(this.#at <= this.#bytes.length, 'a row must not be shorter than its layout')
     return this.#bytes.subarray(from, this.#at)
   }
 

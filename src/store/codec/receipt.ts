@@ -1,7 +1,8 @@
 /**
- * Encodes receipts and logs for the store. Logs have their own rows, so a query for logs reads no receipts,
- * and the receipts do not contain them. A log's row is `topic count 1 ‖ transaction index 4 ‖ address 20 ‖
- * topics ‖ data`.
+ * Storage encoding of receipts and logs. Logs are stored in rows of their own instead of inside their
+ * receipts, so a log query reads no receipts.
+ *
+ *   log row = topic count 1 ‖ transaction index 4 ‖ address 20 ‖ topics ‖ data
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import type { Log, Receipt } from '#chain/transaction/receipt.ts'
@@ -10,7 +11,7 @@ import { shortLived } from '#lib/bytes.ts'
 import { ByteReader, ByteWriter, getU32, putU32 } from './bytes.ts'
 
 const STATE_ROOT = 2
-/** Positions of the address and of the first topic in a log's row. */
+/** Offsets of the address and of the first topic in a log row. */
 export const LOG_ADDRESS_AT = 5
 export const LOG_FIXED_BYTES = 25
 
@@ -43,8 +44,8 @@ export function encodeReceipts(
 }
 
 /**
- * One receipt of an encoded list, with the gas and the number of logs of the receipts before it. Undefined
- * where the list is shorter.
+ * Decodes one receipt of an encoded list, with the cumulative gas and log count of the receipts before it.
+ * Returns undefined if `index` is out of range.
  */
 export function decodeReceipt(
   bytes: Uint8Array,
@@ -63,7 +64,7 @@ export function decodeReceipt(
   return { row: readRow(new ByteReader(bytes, at)), gasBefore, firstLogIndex }
 }
 
-/** Gas of each receipt of an encoded list; nothing else of them is read. */
+/** Decodes only the gas used by each receipt of an encoded list. */
 export function decodeGasUsed(bytes: Uint8Array): number[] {
   const gasUsed: number[] = []
   let before = 0
@@ -81,7 +82,7 @@ export function decodeReceipts(bytes: Uint8Array): ReceiptRow[] {
   const from = new ByteReader(bytes)
   const rows: ReceiptRow[] = []
   for (let left = from.u32(); left > 0; left--) rows.push(readRow(from))
-  assert(from.ended, 'a receipts row is as long as its layout says')
+  assert(from.ended, 'a receipts row must have no trailing bytes')
   return rows
 }
 
@@ -98,7 +99,10 @@ function readRow(from: ByteReader): ReceiptRow {
   }
 }
 
-/** The lowest bit of `tail` says that a created address follows. The others count the integers after it. */
+/**
+ * Returns the size of a receipt's optional fields. The lowest bit of `tail` flags a contract address, and the
+ * other bits count the integers after it.
+ */
 function tailBytes(tail: number): number {
   return 20 * (tail & 1) + 8 * (tail >> 1)
 }
@@ -112,7 +116,7 @@ function writeOutcome(out: ByteWriter, outcome: Receipt['outcome']): void {
 function readOutcome(from: ByteReader): Receipt['outcome'] {
   const kind = from.u8()
   if (kind === STATE_ROOT) return { stateRoot: from.raw(32) }
-  assert(kind === 0 || kind === 1, 'an outcome is a status or a root')
+  assert(kind === 0 || kind === 1, 'a receipt outcome must be a status or a state root')
   return { status: kind }
 }
 

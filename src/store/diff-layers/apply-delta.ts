@@ -1,4 +1,7 @@
-/** Writes the changes of a new head block as they are. Unless it clears a storage, no state is read for it. */
+/**
+ * Writes the delta of a new head block as a diff layer. No state is read for this, unless the block clears an
+ * account's storage.
+ */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
@@ -16,10 +19,10 @@ import { putValues } from './waiting-block.ts'
 import { filledSlots } from './waiting.ts'
 
 const NONE = new Uint8Array()
-/** Shared by all blocks. */
+/** A buffer that is reused for every block. */
 const values = new ValuePacker()
 
-/** Also moves the head to `head`. */
+/** Adds a diff layer for the block's delta and moves the head to `head`. */
 export function applyDelta(
   tx: WriteTx,
   status: Status,
@@ -27,8 +30,14 @@ export function applyDelta(
   how: Merging,
 ): void {
   const { hasHoles } = how
-  assert(!hasHoles || before !== undefined, 'a frame for a store without a first state has the values before')
-  assert(!hasHoles || delta.cleared.length === 0, 'no storage is wiped from Cancun on (EIP-6780)')
+  assert(
+    !hasHoles || before !== undefined,
+    'a frame for a partial-state store must include the previous values',
+  )
+  assert(
+    !hasHoles || delta.cleared.length === 0,
+    'a partial-state store must not see cleared storage, which Cancun removed (EIP-6780)',
+  )
   const wiped = clearedBy(delta)
     .flatMap((address) => [...filledSlots(tx, how.cache.at(tx, status), { address, number: head.number })])
     .sort(compareBytes)
@@ -50,7 +59,10 @@ interface BesideDelta {
 
 type Add = (tagged: Uint8Array, after: Uint8Array, before?: Uint8Array) => void
 
-/** The sorted keys of the state come first. Returns their number. */
+/**
+ * Writes a block's change list and values, with the sorted state keys first. Returns the number of state
+ * keys.
+ */
 function writeChanges(
   tx: WriteTx,
   { number, undone }: { readonly number: number; readonly undone: number },

@@ -1,6 +1,7 @@
 /**
- * Merges the oldest waiting blocks into the tables of the state, in key order and in steps. A step writes the rows of
- * its keys, their history and the next key in one transaction. Nothing about a merge is kept in memory.
+ * Merges the oldest diff layers into the state tables, in key order and in small steps. Each step writes the
+ * rows of its keys, their history and the next key in one transaction, so no merge progress is kept in
+ * memory.
  */
 import { equalBytes } from '#lib/bytes.ts'
 import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
@@ -13,7 +14,10 @@ import type { MergePolicy } from './limits.ts'
 import { removeValues } from './waiting-block.ts'
 import { SortedChanges, type WaitingCache } from './waiting.ts'
 
-/** Of one step while nothing else waits for the store. Settling commits each: lmdb is slow after large transactions. */
+/**
+ * Changes per step when flushing with nothing else waiting for the store. Each step is committed separately,
+ * because lmdb is slow after large transactions.
+ */
 const SETTLED_CHANGES_MAX = 2_000
 
 export interface Merging {
@@ -22,7 +26,10 @@ export interface Merging {
   readonly cache: WaitingCache
 }
 
-/** True where an idle writer should make a step. Large blocks merge early, so that new blocks rarely have to. */
+/**
+ * Reports whether an idle writer should run a merge step. Large blocks are merged early, so that applying a
+ * new block rarely has to merge.
+ */
 export function isToMerge(status: Readonly<Status>, { runBlocks, changesMax }: MergePolicy): boolean {
   const { merge, changes } = status.waiting
   const isDeep = endOfRun(status, runBlocks) + runBlocks <= status.heads.head.number
@@ -30,7 +37,8 @@ export function isToMerge(status: Readonly<Status>, { runBlocks, changesMax }: M
 }
 
 /**
- * Merges about `changesMax` changes of one run, and returns their number. At least one block must be waiting.
+ * Merges about `changesMax` changes of one run of blocks, and returns their number. There must be at least
+ * one diff layer.
  */
 export function mergeStep(tx: WriteTx, status: Status, how: Merging, changesMax: number): number {
   const { waiting, heads } = status
@@ -59,13 +67,14 @@ export function mergeStep(tx: WriteTx, status: Status, how: Merging, changesMax:
 }
 
 /**
- * Call before adding a block with this many changes. Enforces the limits even if the writer is never idle.
+ * Merges as much as the limits require before a block with this many changes is added. This bounds the diff
+ * layers even if the writer is never idle.
  */
 export function makeRoom(tx: WriteTx, status: Status, how: Merging, changes: number): void {
   const { runBlocks, blocksMax, changesMax } = how.policy
   const isFull = ({ waiting }: Status): boolean =>
     waiting.blocks >= blocksMax || waiting.changes + changes > changesMax
-  // A share, not a whole run, so that no single block pays for sixteen.
+  // Merge a fraction of a run, so that no single block pays for sixteen.
   let left = Math.max(1, 2 * changes, status.waiting.changes / runBlocks)
   while (left > 0 && isFull(status)) left -= mergeStep(tx, status, how, left)
 }
@@ -74,7 +83,10 @@ export function mergeAll(tx: WriteTx, status: Status, how: Merging): void {
   while (status.waiting.blocks > 0) mergeStep(tx, status, how, SETTLED_CHANGES_MAX)
 }
 
-/** See Store.settle. No answer changes, so the transactions take no sequence numbers. */
+/**
+ * Implements `Store.flushDiffLayers`. No read result changes, so the transactions do not advance the commit
+ * sequence.
+ */
 export function settle(kv: KeyValue, how: Merging): void {
   while (reading(kv, readStatus).waiting.blocks > 0)
     kv.write((tx) => {
@@ -84,7 +96,7 @@ export function settle(kv: KeyValue, how: Merging): void {
     })
 }
 
-/** For a block that is merged or undone. */
+/** Removes the diff layer of a block that has been merged or undone. */
 export function endWaiting(
   tx: WriteTx,
   status: Status,
@@ -95,7 +107,10 @@ export function endWaiting(
   status.waiting = { ...waiting, blocks: waiting.blocks - 1, changes: waiting.changes - block.count }
 }
 
-/** An absent key keeps an empty row in a store with holes, where no row means unknown. */
+/**
+ * Writes a key's latest value. In a partial-state store an absent key keeps an empty row, because no row
+ * means unknown.
+ */
 export function putLatest(tx: WriteTx, tagged: Uint8Array, value: Uint8Array, { hasHoles }: Merging): void {
   if (value.length === 0 && !hasHoles) tx.remove(tableOf(tagged), tagged.subarray(1))
   else tx.put(tableOf(tagged), tagged.subarray(1), value)

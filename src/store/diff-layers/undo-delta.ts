@@ -1,6 +1,6 @@
 /**
- * Takes the changes of the head block back, and returns its original delta. A waiting block is just dropped. For a
- * merged block the tables get the values from history.
+ * Reverts the state changes of the head block and rebuilds its original delta. If the block is still a diff
+ * layer, the layer is dropped. If it has been merged, the state tables are restored from history.
  */
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
@@ -21,7 +21,7 @@ import { waitingBefore } from './waiting.ts'
 
 const ABSENT = new Uint8Array()
 
-/** The caller must move the head to its parent next. */
+/** Undoes the head block's delta and returns it. The caller must then move the head to the parent. */
 export function undoDelta(
   tx: WriteTx,
   status: Status,
@@ -32,7 +32,10 @@ export function undoDelta(
   const restored = status.waiting.blocks > 0 ? dropWaiting(tx, status, how) : restore(tx, number, how)
   status.waiting = { ...status.waiting, undone: (status.waiting.undone + 1) >>> 0 }
   const entries = readChanges(tx, number)
-  assert(entries.filter(isStateKey).length === restored.length, 'every listed change has its history')
+  assert(
+    entries.filter(isStateKey).length === restored.length,
+    'every listed change must have a history entry',
+  )
   removeParts(tx, 'changes', u32(number))
   const cleared = entries.filter((entry) => entry[0] === Entry.cleared).map((entry) => entry.subarray(1))
   const codes = entries
@@ -76,7 +79,7 @@ function dropWaiting(tx: WriteTx, status: Status, { hasHoles, cache }: Merging):
     after: block.after(i),
   }))
   if (hasHoles) {
-    // The store keeps what it has learned: a key that was known once is never missing again.
+    // Keep the previous values, so that a key that was known once never becomes missing again.
     const older = cache.at(tx, status).slice(0, -1)
     for (const { tagged, before } of restored)
       if (waitingBefore(older, tagged) === undefined) tx.insert(tableOf(tagged), tagged.subarray(1), before)
@@ -86,7 +89,8 @@ function dropWaiting(tx: WriteTx, status: Status, { hasHoles, cache }: Merging):
 }
 
 function restore(tx: WriteTx, number: number, how: Merging): Restored[] {
-  // Only history of final blocks is widened, and those are never undone.
+  // The entries are in the newest run: only the history of finalized blocks is widened, and those are never
+  // undone.
   const entries = takeFromRun(tx, STATE_HISTORY, newestRun(number), (entry) => blockOf(entry) === number)
   return entries.map((entry) => {
     const [tagged, before] = [entry.subarray(0, taggedBytes(entry, 0)), valueOf(entry)]
@@ -107,7 +111,7 @@ function valuesBefore(restored: readonly Restored[]): ValuesBefore {
 
 function readCode(tx: WriteTx, hash: Uint8Array): Delta['codes'][number] {
   const code = getParts(tx, 'code', hash)
-  assert(code !== undefined, 'code is never removed')
+  assert(code !== undefined, 'code referenced by a change list must be stored')
   return { hash, code }
 }
 

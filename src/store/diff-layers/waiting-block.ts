@@ -10,7 +10,7 @@ import { getU32, u32 } from '#store/codec/bytes.ts'
 import { partKey, appendParts, removeParts } from '#store/parts.ts'
 import { taggedBytes } from '#store/rows/rows.ts'
 
-/** After all other keys of `meta`. */
+/** Sorts after all other keys of `meta`. */
 const PREFIX = utf8('waiting')
 const SIZES_BYTES = 16
 
@@ -19,8 +19,8 @@ export interface Sizes {
   readonly count: number
   readonly keyBytes: number
   /**
-   * Identifies the list (see Waiting.undone). The block's hash cannot: after a fence the same block may have
-   * different changes.
+   * Identifies the list (see `DiffLayerStatus.undone`). The block hash cannot, because after a fence the same
+   * block may have different changes.
    */
   readonly undone: number
 }
@@ -43,7 +43,7 @@ export function removeValues(tx: WriteTx, block: number): void {
   removeParts(tx, 'meta', prefixOf(block))
 }
 
-/** A copy in this thread's memory. It never changes. */
+/** An immutable copy of one diff layer in this thread's memory. */
 export class WaitingBlock {
   readonly number: number
   readonly count: number
@@ -52,7 +52,10 @@ export class WaitingBlock {
   readonly #values: Uint8Array
   readonly #keyAt: Uint32Array
   readonly #valueAt: Uint32Array
-  /** A Bloom filter with a word or more for each key. Most reads are of keys that the block did not change. */
+  /**
+   * A Bloom filter with at least one word per key, since most reads are of keys that the block did not
+   * change.
+   */
   readonly #filter: Int32Array
 
   constructor(tx: Pick<ReadTx, 'get'>, number: number) {
@@ -76,12 +79,18 @@ export class WaitingBlock {
     }
   }
 
-  /** For a snapshot in which a block of this number waits. */
+  /**
+   * Reports whether the snapshot `tx` holds this same layer. It must have a diff layer with this block
+   * number.
+   */
   isIn(tx: Pick<ReadTx, 'get'>): boolean {
     return getU32(readSizes(tx, this.number), 12) === this.#undone
   }
 
-  /** The index of a tagged key with this {@link hashOfKey}, or -1. */
+  /**
+   * Returns the index of a tagged key, or -1 if the block did not change it. `hash` is the key's {@link
+   * hashOfKey}.
+   */
   find(tagged: Uint8Array, hash: number): number {
     const bits = bitsOf(hash)
     if (((this.#filter[hash & (this.#filter.length - 1)] as number) & bits) !== bits) return -1
@@ -89,7 +98,7 @@ export class WaitingBlock {
     return i < this.count && this.#compare(i, tagged) === 0 ? i : -1
   }
 
-  /** The index of the first key at or after this one; `count` where there is none. */
+  /** Returns the index of the first key at or after `tagged`, or `count` if there is none. */
   firstFrom(tagged: Uint8Array): number {
     let low = 0
     for (let high = this.count; low < high; ) {
@@ -105,7 +114,7 @@ export class WaitingBlock {
     return this.#keys.subarray(at, at + taggedBytes(this.#keys, at))
   }
 
-  /** As the tables store it; empty where absent. */
+  /** Returns the value after change `i` in its stored encoding, which is empty for an absent key. */
   after(i: number): Uint8Array {
     return this.#value(this.#valueAt[i] as number)
   }
@@ -118,7 +127,10 @@ export class WaitingBlock {
     return this.#values.subarray(at + 1, behind(this.#values, at))
   }
 
-  /** Keys of different lengths differ in their tags. */
+  /**
+   * Compares key `i` with `tagged`. Lengths need no check, because keys of different lengths differ in their
+   * tags.
+   */
   #compare(i: number, tagged: Uint8Array): number {
     for (let k = 0, at = this.#keyAt[i] as number; k < tagged.length; k++, at++) {
       const order = (this.#keys[at] as number) - (tagged[k] as number)
@@ -128,7 +140,10 @@ export class WaitingBlock {
   }
 }
 
-/** Of the last four bytes of the address and of the whole key. Keys that collide cost a binary search, no more. */
+/**
+ * Hashes a tagged key from the last four bytes of its address and its own last four bytes. A collision only
+ * costs a binary search.
+ */
 export function hashOfKey(bytes: Uint8Array, at: number): number {
   const end = at + taggedBytes(bytes, at)
   const mixed = Math.imul(Math.imul(getU32(bytes, at + 17), 0x9e3779b1) ^ getU32(bytes, end - 4), 0x85ebca6b)
@@ -161,7 +176,7 @@ function readRows(
   const out = new Uint8Array(length)
   for (let part = 0, at = 0; at < length; part++) {
     const row = tx.get(table, partKey(prefix, part))
-    assert(row !== undefined, 'all rows of a waiting block are stored')
+    assert(row !== undefined, 'all rows of a diff layer must be stored')
     out.set(row.subarray(0, length - at), at)
     at += row.length
   }

@@ -1,6 +1,7 @@
 /**
- * The rules of README.md. Random scripts run on a store and on a twin that keeps the whole state of every block.
- * `SCRIPTS=3000` runs more of them; `npm run sim -- --mutants --only store:` plants a fault against each rule.
+ * Checks the diff layer rules of README.md. Random scripts run against a store and against a model that keeps
+ * the full state of every block. `SCRIPTS=3000` runs more scripts, and `npm run sim -- --mutants --only
+ * store:` injects a bug for each rule.
  */
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'
@@ -27,7 +28,7 @@ import { MERGE_POLICY, type MergePolicy } from './limits.ts'
 const SCRIPTS = Number(process.env['SCRIPTS'] ?? 40)
 const KINDS = ['a whole state', 'a base', 'a trie'] as const
 const ADDRESSES = [makeAddress(1), makeAddress(2)]
-/** In the store's order. A key without a slot stands for the account's balance. */
+/** In the store's key order. A key without a slot represents the account's balance. */
 const KEYS: readonly { readonly address: Uint8Array; readonly slot?: Uint8Array }[] = [
   ...ADDRESSES.map((address) => ({ address })),
   ...ADDRESSES.flatMap((address) =>
@@ -43,12 +44,12 @@ type State = readonly bigint[]
 interface Expected {
   /** By block number. */
   readonly states: readonly State[]
-  /** Keys that the store must know. The others are missing. */
+  /** Keys that the store must have locally. All others are missing. */
   readonly known: ReadonlySet<number>
 }
 
 for (const kind of KINDS)
-  test(`with ${kind}, every snapshot has the state of each block, however far the merge is`, () => {
+  test(`diff layers: with ${kind}, every snapshot reads the state of each block at any stage of a merge`, () => {
     for (let seed = 0; seed < SCRIPTS; seed++) {
       const prng = createPrng(`${kind} ${seed}`)
       const runBlocks = prng.pick([1, 2, 4])
@@ -62,7 +63,7 @@ for (const kind of KINDS)
     }
   })
 
-test('a new block writes no row of the state, and an idle step merges few changes', () => {
+test('apply writes no state rows, and an idle merge step merges few changes', () => {
   const pair = new Pair('a whole state', { ...MERGE_POLICY, stepChanges: 20 })
   const stateRows = () =>
     (({ accounts, storage, history }) => [accounts, storage, history])(dumpRows(pair.kv))
@@ -77,7 +78,7 @@ test('a new block writes no row of the state, and an idle step merges few change
   assert.equal(pair.waiting().blocks, 16)
 })
 
-test('waiting blocks are bounded where the writer is never idle', () => {
+test('diff layers stay within their limits if the writer is never idle', () => {
   for (const changesMax of [40, 9_999]) {
     const pair = new Pair('a whole state', { ...MERGE_POLICY, changesMax })
     for (let i = 0; i < 150; i++) {
@@ -87,7 +88,7 @@ test('waiting blocks are bounded where the writer is never idle', () => {
   }
 })
 
-test('pruning and merging leave no row behind', () => {
+test('pruning and merging leave no stale rows', () => {
   const pair = new Pair('a whole state', MERGE_POLICY)
   const metaRows = dumpRows(pair.kv).meta.length
   for (let i = 0; i < 63; i++) pair.apply()
@@ -110,7 +111,7 @@ function runScript(pair: Pair, prng: Prng): void {
     () => pair.prune(prng.between(0, 7)),
     () => (prng.chance(0.3) ? pair.catchUp() : pair.reopen()),
   ]
-  // As another thread, which looks only now and then.
+  // Acts as another thread that reads only occasionally.
   const reader = openStore(pair.kv, { compress: stored })
   let held = { snapshot: reader.snapshot(), expected: pair.expected() }
   for (let i = 0; i < 60; i++) {
@@ -174,7 +175,7 @@ class Pair {
       }
     })
   }
-  /** Without a trie the new block has the same hash, as after a fence. */
+  /** Replaces the head block. Without a trie the new block has the same hash, as after a fence. */
   replaceHead(): void {
     this.undo(1)
     this.apply()

@@ -1,6 +1,6 @@
 /**
- * The newest blocks of a store wait: they are served from their own lists of changes, and the tables of the state get
- * them later, many at once (README.md). This file has the reader's side.
+ * Reads state from diff layers. As in geth, the newest blocks are served from their own lists of changes, and
+ * are merged into the state tables later in batches (README.md).
  */
 import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
@@ -11,15 +11,18 @@ import { hashOfKey, WaitingBlock } from './waiting-block.ts'
 
 const SLOT_TAG = Uint8Array.of(Tag.slot)
 
-/** Oldest first, up to the head. */
+/** The diff layers of a snapshot, from the oldest up to the head. */
 export type WaitingBlocks = readonly WaitingBlock[]
 
-/** Keeps the waiting blocks that this thread has read. */
+/** Caches the diff layers that this thread has loaded. */
 export class WaitingCache {
   #blocks: WaitingBlocks = []
   #undone = 0
 
-  /** `tx` and `status` are of one snapshot. The result never changes. */
+  /**
+   * Returns the diff layers of a snapshot, to which both `tx` and `status` must belong. The result is
+   * immutable.
+   */
   at(tx: Pick<ReadTx, 'get'>, status: Readonly<Status>): WaitingBlocks {
     const { blocks, undone } = status.waiting
     const [known, first] = [this.#blocks, mergedTo(status) + 1]
@@ -34,13 +37,15 @@ export class WaitingCache {
     return this.#blocks
   }
 
-  /** After a transaction that failed: its blocks were never stored. */
+  /** Empties the cache. Call this after a failed transaction, whose layers were never stored. */
   forget(): void {
     this.#blocks = []
   }
 }
 
-/** The value from the key's newest change up to block `number`. */
+/**
+ * Returns the value set by the key's newest change up to block `number`, or undefined if no layer changed it.
+ */
 export function waitingAfter(
   blocks: WaitingBlocks,
   tagged: Uint8Array,
@@ -55,7 +60,7 @@ export function waitingAfter(
   return undefined
 }
 
-/** The value before the key's oldest change. Only a store without a first state has it. */
+/** Returns the value before the key's oldest change in the layers. Only a partial-state store records it. */
 export function waitingBefore(blocks: WaitingBlocks, tagged: Uint8Array): Uint8Array | undefined {
   const hash = hashOfKey(tagged, 0)
   for (const block of blocks) {
@@ -65,7 +70,7 @@ export function waitingBefore(blocks: WaitingBlocks, tagged: Uint8Array): Uint8A
   return undefined
 }
 
-/** The first `count` distinct tagged keys from `from` on. */
+/** Returns the first `count` distinct tagged keys at or after `from`. */
 export function waitingKeys(blocks: WaitingBlocks, from: Uint8Array, count: number): Uint8Array[] {
   const keys: Uint8Array[] = []
   const changes = new SortedChanges(blocks, from)
@@ -75,8 +80,9 @@ export function waitingKeys(blocks: WaitingBlocks, from: Uint8Array, count: numb
 }
 
 /**
- * The tagged keys of an account's slots that are not zero after block `number`, in no order. The tables must have
- * nothing of a later block. Between two keys it passes over waiting changes only.
+ * Yields the tagged keys of an account's non-zero slots after block `number`, in no particular order. The
+ * tables must contain no change of a later block. Between two results it skips only keys that a diff layer
+ * changed.
  */
 export function* filledSlots(
   tx: Pick<ReadTx, 'seek' | 'next'>,
@@ -106,9 +112,11 @@ export interface Change {
   readonly key: Uint8Array
 }
 
-/** The changes of several blocks from a tagged key on, ordered by key and then by block. */
+/**
+ * Iterates over the changes of several diff layers from a tagged key on, ordered by key and then by block.
+ */
 export class SortedChanges {
-  /** The next change of each block, the least one last. */
+  /** The next change of each layer, sorted so that the smallest is last. */
   readonly #fronts: Change[] = []
 
   constructor(blocks: WaitingBlocks, from: Uint8Array) {
@@ -119,7 +127,7 @@ export class SortedChanges {
     return this.#fronts.at(-1)
   }
 
-  /** Drops the least change, and returns the one after it. */
+  /** Drops the smallest change and returns the next one. */
   next(): Change | undefined {
     const { block, index } = this.#fronts.pop() as Change
     this.#add(block, index + 1)

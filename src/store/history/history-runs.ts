@@ -54,7 +54,7 @@ function inRows(entries: readonly Uint8Array[]): Uint8Array[][] {
   return rows
 }
 
-/** The trie's history has a row for each entry: `stretch 4 ‖ position ‖ block 4` → reference. */
+/** Trie history has one row per entry: `segment 4 ‖ position ‖ block 4` → reference. */
 export const TRIE_HISTORY: RunLayout<Row> = {
   table: 'trieHistory',
   compare: (a, b) => compareBytes(a.key, b.key),
@@ -92,14 +92,16 @@ export function blockOf(entry: Uint8Array): number {
   return getU32(entry, taggedBytes(entry, 0))
 }
 
-/** Empty where the key was absent. */
+/** Returns an entry's previous value, which is empty if the key was absent. */
 export function valueOf(entry: Uint8Array): Uint8Array {
   return entry.subarray(lengthAt(entry, 0) + 1)
 }
 
 /**
- * The first entry at or after `probe`, which is `stretch ‖ tagged key ‖ block`. Undefined unless it is in that stretch
- * and shares the first `sharedBytes` of the tagged key. Valid until the next read.
+ * Finds the first entry at or after `probe`, which is `segment ‖ tagged key ‖ block`.
+ *
+ * @returns a view that is valid until the next read, or undefined unless the entry is in that segment and
+ *   shares the first `sharedBytes` of the tagged key
  */
 export function findEntry(
   tx: Pick<ReadTx, 'seek'>,
@@ -119,7 +121,7 @@ export function findEntry(
   return undefined
 }
 
-/** Where the entry that begins at `at` has the length of its value. */
+/** Returns the offset of the value length in the entry that starts at `at`. */
 function lengthAt(bytes: Uint8Array, at: number): number {
   return at + taggedBytes(bytes, at) + BLOCK_BYTES
 }

@@ -25,11 +25,11 @@ const NOT_FINAL = 20
 const WIDENED_ROWS = 50
 
 /**
- * The whole state after one block: balances by address, values by `address/slot`; absent keys are left out.
+ * The full state after one block: balances by address and values by `address/slot`. Absent keys are omitted.
  */
 type State = ReadonlyMap<string, bigint>
 
-/** A store and its slow twin, which keeps the state after every block. */
+/** A store paired with a reference model that keeps the state after every block. */
 class Pair {
   readonly kv: KeyValue = memoryKeyValue()
   readonly builder = createChainBuilder()
@@ -56,7 +56,7 @@ class Pair {
     return this.#chain.length - 1
   }
 
-  /** Some blocks wipe a storage, and some remove an account. */
+  /** Builds the next block. Some blocks clear an account's storage, and some delete an account. */
   #next(): Frame {
     const before = (this.#chain.at(-1) as { state: State }).state
     const after = new Map(before)
@@ -144,7 +144,7 @@ class Pair {
     this.store = openStore(this.kv, { compress: stored })
   }
 
-  /** Compares the state at the edges of the horizon and of stretches, and at some blocks in between. */
+  /** Compares the state at the edges of the history window and of segments, and at some blocks in between. */
   compare(): void {
     const snapshot = this.store.snapshot()
     assert.equal(snapshot.historyFrom, this.#historyFrom)
@@ -216,7 +216,7 @@ const command = fc.oneof(
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('reopen' as const) }) },
 )
 
-test('the state within the horizon equals a model, through reorgs, pruning, widening and bulk runs', () => {
+test('historical state matches the model through reorgs, pruning, widening and bulk runs', () => {
   fc.assert(
     fc.property(fc.array(command, { minLength: 3, maxLength: 14 }), fc.integer(), (commands, seed) => {
       const pair = new Pair(seed)
@@ -247,7 +247,7 @@ test('the state within the horizon equals a model, through reorgs, pruning, wide
   )
 })
 
-test('every block of an archive has its right state before, during and after moving old history', () => {
+test('an archive reads the correct state of every block before, during and after widening', () => {
   const pair = new Pair(7)
   pair.apply(700)
   pair.compare()

@@ -1,7 +1,7 @@
 /**
- * The changes of each block. `changes` lists the keys that a block changed, and `history` has the previous
- * value of each. Undo reads both; pruning (pruning.ts) deletes both. Each row of `changes` can be read on its
- * own.
+ * Per-block change lists. The `changes` table lists the keys that each block changed, and `history` holds
+ * their previous values. Undo reads both, and pruning (pruning.ts) deletes both. Every row of `changes` can
+ * be decoded on its own.
  */
 import { assert } from '#lib/assert.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
@@ -10,7 +10,10 @@ import { PART_BYTES, partKey } from '#store/parts.ts'
 import type { ChangedKeys } from '#store/snapshot.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
 
-/** Entries of a changes row: a tagged key of the state, or another part of the delta that undo returns. */
+/**
+ * Entry tags of a `changes` row. An entry is a tagged state key, or another part of the delta that undo
+ * returns.
+ */
 export const Entry = { ...Tag, cleared: 3, code: 4 } as const
 
 const ENTRY_BYTES: Readonly<Record<number, number>> = {
@@ -42,7 +45,7 @@ export class ChangesWriter {
     this.#length += entry.length
   }
 
-  /** Rows start short, because most blocks have few changes. */
+  /** Grows the row buffer to full size. It starts small, because most blocks have few changes. */
   #widen(): void {
     const wider = new Uint8Array(PART_BYTES)
     wider.set(this.#row)
@@ -57,7 +60,7 @@ export class ChangesWriter {
   }
 }
 
-/** The entries of a block in their original order; copies. */
+/** Returns copies of a block's change entries, in their original order. */
 export function readChanges(tx: Pick<ReadTx, 'get'>, block: number): Uint8Array[] {
   const entries: Uint8Array[] = []
   for (let part = 0; ; part++) {
@@ -85,7 +88,10 @@ function entriesOf(row: Uint8Array): Uint8Array[] {
   const entries: Uint8Array[] = []
   for (let at = 0; at < row.length; ) {
     const length = ENTRY_BYTES[row[at] as number]
-    assert(length !== undefined && at + length <= row.length, 'a changes row holds whole entries')
+    assert(
+      length !== undefined && at + length <= row.length,
+      'a changes row must contain only complete entries',
+    )
     entries.push(row.subarray(at, at + length))
     at += length
   }

@@ -1,4 +1,7 @@
-/** The slots of an account in the order of their keys. A slot that a later block has deleted is found in history alone. */
+/**
+ * Iterates over an account's storage slots in key order, at any retained block. History is searched too,
+ * because a slot that a later block deleted exists only there.
+ */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
@@ -9,7 +12,7 @@ import { findEntry } from './history-runs.ts'
 import { rowIn } from './runs.ts'
 import { type WaitingBlocks, waitingKeys } from '#store/diff-layers/waiting.ts'
 
-/** See Snapshot.nextSlot. */
+/** Implements `Snapshot.nextSlot`. */
 export function nextSlot(
   tx: Pick<ReadTx, 'seek'>,
   { address, from }: { readonly address: Address; readonly from: Hash32 },

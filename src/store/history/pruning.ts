@@ -1,6 +1,7 @@
 /**
- * Prunes the history of the state and of its trie. The lists of changes go block by block, oldest first and row by
- * row, so a block of any size is pruned in bounded steps. The state's values go when their whole stretch is that old.
+ * Prunes state and trie history. Change lists are deleted oldest first and row by row, so a block of any size
+ * is pruned in bounded steps. Previous state values are deleted once their whole segment is outside the
+ * history window.
  */
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
@@ -27,7 +28,7 @@ export function isToPrune(tx: Seeks, status: Readonly<Status>): boolean {
 }
 
 function oldRows(tx: Seeks, status: Readonly<Status>) {
-  // A waiting block still needs its list.
+  // A diff layer still needs its change list.
   const stateTo = Math.min(status.historyFrom, mergedTo(status))
   return [
     ['changes', () => oldestList(tx, 'changes', stateTo)],
@@ -41,7 +42,7 @@ function oldestList(tx: Seeks, table: 'changes' | 'trieChanges', to: number): Ui
   return key !== undefined && getU32(key, 0) <= to ? key.slice() : undefined
 }
 
-/** Removes the references that a row of the trie's changes has moved to its history. Returns their number. */
+/** Removes the references that a `trieChanges` row has moved to `trieHistory`. Returns their number. */
 function removeKeyed(tx: WriteTx, key: Uint8Array, { widening }: Readonly<Status>): number {
   const positions = keyedPositions(tx.get('trieChanges', key) as Uint8Array)
   for (const position of positions) removeHistory(tx, position, { block: getU32(key, 0), widening })

@@ -1,22 +1,27 @@
 /**
- * Sorted runs in full rows. A write of LMDB costs about the same for 80 bytes as for 1.9 KB, so history and the index
- * of logs put many entries into each row. The key of a row is its run's prefix and its *last* entry. So one search
- * finds the row with the first entry at or after any key.
+ * Sorted runs: sequences of sorted entries, packed into full rows under a common key prefix. An LMDB write
+ * costs about the same for 80 bytes as for 1.9 KB, so history and the log index put many entries into each
+ * row.
+ *
+ * A row's key is the run's prefix followed by the row's *last* entry, so a single seek finds the row with the
+ * first entry at or after any key.
  */
 import type { ReadTx, Row, Table, WriteTx } from '#io/storage/key-value.ts'
 
 export interface RunLayout<Entry> {
   readonly table: Table
   compare(a: Entry, b: Entry): number
-  /** The key from which a search finds the entry's row. */
+  /** Returns the key to seek in order to find the entry's row. */
   probe(run: Uint8Array, entry: Entry): Uint8Array
-  /** Copies, ascending. */
+  /** Returns copies of a row's entries, in ascending order. */
   unpack(row: Row): Entry[]
   /** Writes ascending entries as new rows. */
   pack(tx: WriteTx, run: Uint8Array, entries: readonly Entry[]): void
 }
 
-/** Adds ascending entries. This is cheapest behind the run's last entry, where no row is written again. */
+/**
+ * Adds ascending entries to a run. This is cheapest after the run's last entry, where no row is rewritten.
+ */
 export function addToRun<Entry>(
   tx: WriteTx,
   layout: RunLayout<Entry>,
@@ -58,8 +63,8 @@ export function takeFromRun<Entry>(
 }
 
 /**
- * Moves about `entriesMax` entries of several runs into another one. They are the least of all, so the entries that
- * have moved always come before those that have not. Returns their number.
+ * Moves about `entriesMax` entries from several runs into another, and returns their number. The smallest
+ * entries move first, so all moved entries sort before those that remain.
  */
 export function moveToRun<Entry>(
   tx: WriteTx,
@@ -108,14 +113,15 @@ function readStart<Entry>(
 }
 
 /**
- * The order in which to write neighbouring full rows. A page holds two, and LMDB leaves one on each page if they come
- * in ascending order. So every second row is written first, and the others fill those pages.
+ * Yields the order in which to write adjacent full rows. A page holds two, but LMDB leaves only one per page
+ * if they arrive in ascending order. So every second row is written first, and the others then fill those
+ * pages.
  */
 export function* fillingOrder(rows: number): Generator<number> {
   for (const first of [0, 1]) for (let row = first; row < rows; row += 2) yield row
 }
 
-/** The row, if its key begins with `prefix`. */
+/** Returns the row if its key starts with `prefix`. */
 export function rowIn(prefix: Uint8Array, row: Row | undefined): Row | undefined {
   if (row === undefined) return undefined
   for (let i = 0; i < prefix.length; i++) if (row.key[i] !== prefix[i]) return undefined

@@ -1,8 +1,10 @@
 /**
- * Tells whether a store that is not durable can be trusted. Its commits survive the end of the process,
- * because the kernel holds the written pages. They do not survive a crash of the machine. So a mark file
- * beside the store names the boot in which the store is being written. The mark is removed when everything is
- * on disk. A mark from another boot means that the machine crashed in between.
+ * Detects an unclean shutdown of the machine for a store that is not durable. Such a store's commits survive
+ * a process exit, because the kernel holds the written pages, but they do not survive a machine crash.
+ *
+ * A marker file next to the store therefore records the id of the boot in which the store is being written.
+ * It is removed once everything is on disk. A marker from another boot means that the machine crashed in
+ * between.
  */
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
@@ -17,21 +19,22 @@ function markFile(directory: string): string {
 }
 
 /**
- * Call this before opening a store for writing.
+ * Checks that the store survived the last shutdown. Call this before opening it for writing.
+ *
  * @throws Fault store/unclean if the machine crashed while the store was being written
  */
 export function checkMark(directory: string): void {
   const before = readOrNone(markFile(directory))
-  // An empty mark: the machine crashed while the mark was created, before the store was written.
+  // An empty marker means that the machine crashed while creating it, before the store was written.
   if (before === undefined || before === '' || before === bootId() || !existsSync(dataFile(directory))) return
   throw new Fault(
     'store/unclean',
-    `the machine crashed while the store in ${directory} was being written, and the store is not durable: remove the directory and start again; the replica refills it from the feed`,
+    `the machine crashed while the non-durable store in ${directory} was being written: remove the directory and restart, and the replica will resync from the feed`,
     { directory, boot: before },
   )
 }
 
-/** Call this before the first commit that returns before its data is on disk. */
+/** Writes the marker. Call this before the first commit that returns before its data is on disk. */
 export function markWriting(directory: string): void {
   const boot = bootId()
   if (boot === undefined || readOrNone(markFile(directory)) === boot) return
@@ -42,27 +45,30 @@ export function markWriting(directory: string): void {
   syncPath(directory)
 }
 
-/** Call this when everything is on disk. */
+/** Removes the marker. Call this once everything is on disk. */
 export function markClean(directory: string): void {
   rmSync(markFile(directory), { force: true })
   syncPath(directory)
 }
 
-/** Syncs what a killed process of this boot has left. Call `checkMark` first. */
+/** Syncs to disk what a killed process left unsynced in this boot. Call `checkDirtyMarker` first. */
 export function syncMarked(directory: string): void {
   if (!existsSync(markFile(directory))) return
   if (existsSync(dataFile(directory))) syncPath(dataFile(directory))
   markClean(directory)
 }
 
-/** Removes an untrusted store, but not the lock of the process that holds it. */
+/** Removes the files of an untrusted store, except the lock of the process that holds it. */
 export function discardStore(directory: string): void {
   rmSync(dataFile(directory), { force: true })
   rmSync(join(directory, 'lock.mdb'), { force: true })
   markClean(directory)
 }
 
-/** Undefined if the system does not report it. Power losses are not detected there. */
+/**
+ * Returns the kernel's boot id, or undefined if the system has none. Power loss is not detected on such
+ * systems.
+ */
 function bootId(): string | undefined {
   return readOrNone(BOOT_ID)?.trim()
 }

@@ -1,6 +1,6 @@
 /**
- * Checks the first pages of LMDB's file before LMDB opens it. If they are damaged, lmdb's open ends the
- * process with a segfault; this check reports a readable error instead.
+ * Validates the meta pages of LMDB's data file before it is opened. If they are corrupt, lmdb crashes the
+ * process with a segfault, whereas this check reports a readable error.
  */
 import { closeSync, openSync, readSync, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,6 +14,7 @@ const MAGIC = 0xbeef_c0de
 /** Offset of `mm_last_pg` in a meta page. */
 const LAST_PAGE_AT = MAGIC_AT + 120
 
+/** Returns the path of LMDB's data file in a store directory. */
 export function dataFile(directory: string): string {
   return join(directory, 'data.mdb')
 }
@@ -21,14 +22,15 @@ export function dataFile(directory: string): string {
 /** Unit of `blocks` in the result of stat. */
 const BLOCK_BYTES = 512
 
-/** Disk space that the sparse file really uses; 0 if there is no file. */
+/** Returns the disk space that the sparse data file occupies, in bytes, or 0 if it does not exist. */
 export function bytesOnDisk(directory: string): number {
   return (statSync(dataFile(directory), { throwIfNoEntry: false })?.blocks ?? 0) * BLOCK_BYTES
 }
 
 /**
- * Returns the bytes up to the last page in use.
- * @throws Fault store/damaged if the file is not empty and does not start like a store
+ * Validates the meta pages and returns the size in bytes up to the last page in use.
+ *
+ * @throws Fault store/damaged if the file is not empty and does not start like an LMDB database
  */
 export function checkDataFile(directory: string): number {
   const path = dataFile(directory)
@@ -41,7 +43,7 @@ export function checkDataFile(directory: string): number {
     if (length === pages.length && found === MAGIC) continue
     throw new Fault(
       'store/damaged',
-      `${path} is not a store, or its start is damaged: remove the directory and start again; the replica refills it from the feed`,
+      `${path} is not a store, or its first pages are corrupt: remove the directory and restart, and the replica will resync from the feed`,
       { path, page, found },
     )
   }

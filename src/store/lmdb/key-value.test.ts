@@ -22,7 +22,7 @@ const code = (open: () => unknown): string | undefined => {
   }
 }
 
-test('a path that is a file is refused by name', () => {
+test('openLmdb rejects a path that is a file, and the error includes the path', () => {
   const path = join(directory, 'file')
   writeFileSync(path, 'not a store')
   assert.equal(
@@ -39,10 +39,10 @@ test('a path that is a file is refused by name', () => {
   )
 })
 
-test('a new file, or one larger than the page cache, is read page by page', async (t) => {
-  if (process.platform !== 'linux') return t.skip('only Linux tells how a file is mapped')
+test('openLmdb disables read-ahead for a new file or one larger than the page cache', async (t) => {
+  if (process.platform !== 'linux') return t.skip('only Linux reports how a file is mapped')
   const path = join(directory, 'pages')
-  /** The flag rr among Linux's VmFlags of the file's map means random reads. */
+  /** Checks the mapping's VmFlags for `rr`, Linux's flag for random reads. */
   const isReadAtRandom = (): boolean => {
     const maps = readFileSync('/proc/self/smaps', 'utf8').split(/^(?=[0-9a-f]+-[0-9a-f]+ )/m)
     const flags = maps.filter((map) => map.includes(join(path, 'data.mdb'))).map((map) => /\brr\b/.test(map))
@@ -62,7 +62,7 @@ test('a new file, or one larger than the page cache, is read page by page', asyn
   }
 })
 
-test('a reader does not create a missing store', () => {
+test('openLmdb in reader mode does not create a missing store', () => {
   const path = join(directory, 'nothing')
   assert.equal(
     code(() => openLmdb({ path, mode: 'reader', durable: false })),
@@ -70,7 +70,7 @@ test('a reader does not create a missing store', () => {
   )
 })
 
-test('a file that LMDB cannot read is reported as damaged, and its lock is released', () => {
+test('openLmdb reports an unreadable file as damaged and releases its lock', () => {
   const path = join(directory, 'damaged')
   mkdirSync(path)
   writeFileSync(join(path, 'data.mdb'), new Uint8Array(16_384).fill(7))
@@ -82,7 +82,7 @@ test('a file that LMDB cannot read is reported as damaged, and its lock is relea
   }
 })
 
-test('a second writer is refused until the first has closed the store', async () => {
+test('openLmdb rejects a second writer until the first has closed the store', async () => {
   const path = join(directory, 'held')
   const first = openLmdb({ path, mode: 'writer', durable: false })
   assert.equal(
@@ -93,7 +93,7 @@ test('a second writer is refused until the first has closed the store', async ()
   await openLmdb({ path, mode: 'writer', durable: false }).close()
 })
 
-test("a dead writer's lock is taken over", async () => {
+test('openLmdb takes over the lock of a dead writer', async () => {
   const path = join(directory, 'dead')
   const child = spawn(process.execPath, ['-e', ''])
   await new Promise((resolve) => child.on('exit', resolve))
@@ -105,7 +105,7 @@ test("a dead writer's lock is taken over", async () => {
   await openLmdb({ path, mode: 'writer', durable: false }).close()
 })
 
-test('rows are there after closing and opening again', async () => {
+test('rows persist after the store is closed and reopened', async () => {
   const path = join(directory, 'again')
   for (const durable of [false, true]) {
     const written = openLmdb({ path, mode: 'writer', durable })
@@ -120,7 +120,7 @@ test('rows are there after closing and opening again', async () => {
   }
 })
 
-test('a transaction larger than the reserve damages nothing when the next reserve is made', async () => {
+test('renewing the disk reserve does not overwrite a transaction that outgrew it', async () => {
   const path = join(directory, 'large')
   const kv = openLmdb({ path, mode: 'writer', durable: false })
   const key = (i: number): Uint8Array => Uint8Array.of(i >>> 8, i)
@@ -136,7 +136,7 @@ test('a transaction larger than the reserve damages nothing when the next reserv
   await kv.close()
 })
 
-test('a store that was being written when the machine crashed is refused until it is recreated', async () => {
+test('openLmdb rejects a store after a machine crash until it is recreated', async () => {
   const path = join(directory, 'boot')
   const mark = join(path, 'writing-since-boot')
   const kv = openLmdb({ path, mode: 'writer', durable: false })
@@ -144,7 +144,7 @@ test('a store that was being written when the machine crashed is refused until i
   assert.notEqual(readFileSync(mark, 'utf8'), '')
   await kv.close()
   assert.equal(existsSync(mark), false)
-  // The mark that a crashed machine leaves.
+  // The marker that a machine crash leaves behind.
   writeFileSync(mark, 'another boot')
   for (const durable of [false, true])
     assert.equal(
@@ -159,14 +159,14 @@ test('a store that was being written when the machine crashed is refused until i
   await again.close()
 })
 
-test('a store whose writer was killed is opened again in the same boot', async () => {
+test('openLmdb reopens a store whose writer was killed in the same boot', async () => {
   const path = join(directory, 'killed')
   await openLmdb({ path, mode: 'writer', durable: false }).close()
   markWriting(path)
   await openLmdb({ path, mode: 'writer', durable: false }).close()
 })
 
-test('a durable open syncs what a killed writer has left, so that a reboot keeps it', async () => {
+test('a durable open syncs the data of a killed writer, so that it survives a reboot', async () => {
   const path = join(directory, 'checked')
   await openLmdb({ path, mode: 'writer', durable: false }).close()
   markWriting(path)
@@ -197,8 +197,8 @@ test('a transaction that outgrows the reserve is rolled back before the disk is 
   reserve.close()
 })
 
-test('a full disk is a fault before the transaction, not the end of the process', () => {
-  // /dev/full answers every write with ENOSPC, as a full disk does.
+test('the disk reserve throws a fault before the transaction if the disk is full', () => {
+  // Every write to /dev/full fails with ENOSPC, as on a full disk.
   const reserve = openReserve('/dev/full')
   assert.equal(
     code(() => reserve.ensure(4_096)),
@@ -207,7 +207,7 @@ test('a full disk is a fault before the transaction, not the end of the process'
   reserve.close()
 })
 
-test('a store stops writing before the end of its map, and its next start maps more', async () => {
+test('writes stop before the memory map is full, and a restart enlarges the map', async () => {
   const mapStepBytes = 16 << 20
   const options = { path: join(directory, 'map'), mode: 'writer', durable: false, mapStepBytes } as const
   let rows = 0

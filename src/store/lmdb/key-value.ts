@@ -1,7 +1,7 @@
 /**
- * KeyValue on LMDB: a memory-mapped file, one writer, readers in any thread or process on stable snapshots.
- * `kill -9` loses nothing; the effect of a power loss depends on `durable`. Within one process open the
- * writer before any reader, because all threads share its map.
+ * Implements `KeyValue` on LMDB: a memory-mapped file with one writer, and readers on stable snapshots in any
+ * thread or process. `kill -9` loses nothing, while the effect of a power loss depends on `durable`. Within a
+ * process, open the writer before any reader, because all threads share its memory map.
  */
 import { accessSync, constants, existsSync, mkdirSync, statSync } from 'node:fs'
 import { open, type RootDatabase } from 'lmdb'
@@ -30,23 +30,23 @@ export interface LmdbOptions {
    * needed. Undefined: the file fits into memory.
    */
   readonly cacheBytes?: number
-  /** Replaces the limit of that name. */
+  /** Overrides `storeLimits.mapStepBytes`. */
   readonly mapStepBytes?: number
-  /** Called where `close` could not sync the store in time. */
+  /** Called if `close` could not sync the store in time. */
   readonly onUnsynced?: () => void
 }
 
 export interface LmdbKeyValue extends KeyValue {
   /**
-   * Frees the slots of dead readers, which would keep old pages for ever, and returns their number. Call it
-   * every minute.
+   * Frees the slots of dead readers, which would otherwise pin old pages forever, and returns their number.
+   * Call it every minute.
    */
   maintain(): number
 }
 
 /**
- * Writing stops this share of a step (4 GiB) before the end of the map. At the end lmdb maps the file again inside
- * the transaction, without a lock against reader threads, and ignores a failure (mdb.c, mdb_page_alloc).
+ * Writes stop this fraction of a step (4 GiB) before the end of the map. At the end, lmdb remaps the file
+ * inside the transaction without locking out reader threads, and ignores a failure (mdb.c, mdb_page_alloc).
  */
 const MAP_MARGIN_SHARE = 1 / 256
 const TABLES_MAX = 24
@@ -59,15 +59,21 @@ const TABLE_OPTIONS = {
   compression: false,
 } as const
 /**
- * By default lmdb keeps its list of free pages from one transaction to the next, and saves only the parts that changed.
- * That made a valid commit fail with MDB_BAD_TXN (decision 19). A list that was just read is always saved whole.
+ * By default lmdb retains its free-page list across transactions and saves only the parts that changed. That
+ * made a valid commit fail with MDB_BAD_TXN (decision 19). A freshly read list is always saved in full.
  */
 const FREE_PAGES = { maxFreeSpaceToRetain: 0 }
 /** lmdb's flag to commit before returning. An exception in the callback aborts the transaction. */
 const SYNCHRONOUS_COMMIT = 2
 const DAMAGED: ReadonlySet<unknown> = new Set([-30_797, -30_796, -30_795, -30_794, -30_793])
 
-/** @throws Fault store/not-a-directory, store/not-writable, store/absent, store/held, store/disk-low, store/damaged, store/unclean */
+/**
+ * Opens an LMDB database as a `KeyValue`. A writer creates the directory if needed and locks it, whereas a
+ * reader requires an existing store.
+ *
+ * @throws Fault store/not-a-directory, store/not-writable, store/absent, store/held, store/disk-low,
+ *   store/damaged, store/unclean
+ */
 export function openLmdb(options: LmdbOptions): LmdbKeyValue {
   const unlock = options.mode === 'writer' ? prepareWriter(options.path) : prepareReader(options.path)
   try {
@@ -92,7 +98,9 @@ function prepareWriter(path: string): () => void {
 function prepareReader(path: string): () => void {
   if (existsSync(path) && !statSync(path).isDirectory()) throw notADirectory(path)
   if (existsSync(dataFile(path))) return () => {}
-  throw new Fault('store/absent', `there is no store in ${path}: the writing process creates it`, { path })
+  throw new Fault('store/absent', `no store found in ${path}: start the process that writes it first`, {
+    path,
+  })
 }
 
 function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
@@ -132,10 +140,14 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
 function openTable(root: RootDatabase, name: Table, path: string): NativeTable {
   const table = root.openDB({ name, ...TABLE_OPTIONS }) as NativeTable | undefined
   if (table !== undefined) return table
-  throw new Fault('store/damaged', `the store in ${path} has no table ${name}: remove it and start again`, {
-    path,
-    table: name,
-  })
+  throw new Fault(
+    'store/damaged',
+    `table ${name} is missing from the store in ${path}: remove the store and restart`,
+    {
+      path,
+      table: name,
+    },
+  )
 }
 
 interface Opened {
@@ -169,7 +181,7 @@ function keyValue({
   return {
     read: () => bindReader(root, tables, buffers),
     write(change) {
-      assert(isWriter, 'a reader does not write')
+      assert(isWriter, 'a read-only store must not be written')
       const usedBytes = (environment.info().lastPageNumber + 1) * PAGE_BYTES
       if (usedBytes > usedBytesMax) throw mapFull(path)
       reserve?.ensure(usedBytes)
@@ -180,7 +192,7 @@ function keyValue({
       }
     },
     clear(table) {
-      assert(isWriter, 'a reader does not write')
+      assert(isWriter, 'a read-only store must not be written')
       try {
         tables[table].clearSync()
       } catch (cause) {
@@ -196,7 +208,8 @@ function keyValue({
     },
     async close() {
       const isClean = isWriter && !durable && (await isSynced(root, path))
-      // Never close LMDB during its own sync. Leave it open: the end of the process is as safe as a kill.
+      // Never close LMDB while it is syncing. Leave it open instead: exiting the process is as safe as a
+      // kill.
       if (isClean || !isWriter || durable) await root.close()
       else onUnsynced?.()
       reserve?.close()
@@ -208,8 +221,7 @@ function keyValue({
 }
 
 /**
- * True when everything is on disk, false if that takes too long. The store is then left as a killed process
- * leaves it.
+ * Syncs the store to disk. Resolves to false on timeout, which leaves the store as a killed process would.
  */
 function isSynced(root: RootDatabase, path: string): Promise<boolean> {
   return new Promise((resolve, reject) => {
@@ -232,12 +244,12 @@ function writeOnce<T>(root: RootDatabase, tx: Transaction, change: (tx: WriteTx)
       tx.end()
     }
   }, SYNCHRONOUS_COMMIT)
-  assert(outcome !== undefined, 'a transaction that returns has run')
+  assert(outcome !== undefined, 'a completed transaction must have run its callback')
   return outcome.value
 }
 
 function bindReader(root: RootDatabase, tables: Tables, buffers: Buffers): ReadTx {
-  root.resetReadTxn() // else the snapshot may be up to one turn of the event loop old
+  root.resetReadTxn() // otherwise the snapshot may be up to one event loop turn old
   const bound = root.useReadTransaction() as unknown as { readonly address: number; done(): void }
   const tx = new Transaction(tables, buffers, bound.address)
   return {
@@ -262,7 +274,7 @@ function describe(path: string, cause: unknown): unknown {
   if (code === 'EACCES' || code === 'EPERM' || code === 'EROFS' || code === 13 || code === 30) {
     return new Fault(
       'store/not-writable',
-      `the store's directory ${path} cannot be written: check its owner, its mode and its mount`,
+      `store directory ${path} is not writable: check its owner, permissions and mount options`,
       { path },
       { cause },
     )
@@ -270,7 +282,7 @@ function describe(path: string, cause: unknown): unknown {
   if (DAMAGED.has(code)) {
     return new Fault(
       'store/damaged',
-      `the store in ${path} is damaged (${messageOf(cause)}): remove it and start again; the replica refills it from the feed`,
+      `the store in ${path} is damaged (${messageOf(cause)}): remove it and restart, and the replica will resync from the feed`,
       { path },
       { cause },
     )
@@ -281,7 +293,7 @@ function describe(path: string, cause: unknown): unknown {
 function mapFull(path: string): Fault {
   return new Fault(
     'store/disk-low',
-    `the store in ${path} has filled its memory map: restart the process, and it maps more`,
+    `the memory map of the store in ${path} is full: restart the process to enlarge it`,
     { path },
   )
 }

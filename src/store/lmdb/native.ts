@@ -1,8 +1,10 @@
 /**
- * Direct calls into lmdb's native module, past its JavaScript API. Gets and cursors then allocate nothing: a
- * seek takes 1.5 µs instead of 3.8. These functions are exported but undocumented, and a wrong address is a
- * segfault, so the version of `lmdb` is pinned exactly. Each thread has one key buffer and one value buffer,
- * shared by all its transactions. Their contents are valid until the next call.
+ * Direct bindings to lmdb's native module, bypassing its JavaScript API so that gets and cursors allocate
+ * nothing. A seek takes 1.5 µs instead of 3.8 µs.
+ *
+ * These functions are exported but undocumented, and a wrong address causes a segfault, so the version of
+ * `lmdb` is pinned exactly. Each thread has one key buffer and one value buffer, shared by all its
+ * transactions. Their contents are valid until the next call.
  */
 import * as lmdb from 'lmdb'
 import { assert } from '#lib/assert.ts'
@@ -39,7 +41,10 @@ export type NativeTable = lmdb.Database<Uint8Array, Uint8Array> & {
 
 export const native = (lmdb as unknown as { readonly nativeAddon: Native }).nativeAddon
 
-/** Flags of `position`: with the value; towards lower keys; not the key itself. */
+/**
+ * Flags of `position`: return the value too (0x100), search backwards (0x400), exclude the key itself
+ * (0x10000).
+ */
 export const WITH_VALUE = 0x100
 export const STRICTLY_BEFORE = 0x100 | 0x400 | 0x10000
 /** Result of `getByBinary` for a missing key. */
@@ -74,12 +79,12 @@ export class Buffers {
   }
 
   value(length: number): Uint8Array {
-    assert(length <= VALUE_BYTES_MAX, 'no stored value is over the limit')
+    assert(length <= VALUE_BYTES_MAX, 'a stored value must not exceed VALUE_BYTES_MAX')
     return (this.#valueViews[length] ??= valueView(length))
   }
 }
 
-/** A plain Uint8Array, because `slice` of a Buffer does not copy. */
+/** Returns a view of the value buffer as a plain Uint8Array, because `slice` on a Buffer does not copy. */
 function valueView(length: number): Uint8Array {
   const { buffer, byteOffset } = native.globalBuffer
   return new Uint8Array(buffer, byteOffset, length)
@@ -99,7 +104,7 @@ const FAILED_CONDITION = 0x400_0000
  * of the value 8.
  */
 const WRITTEN_KEY_AT = 12
-/** After the longest key and the words that follow it. */
+/** Offset of the value: after the longest key and the words that follow it. */
 const WRITTEN_VALUE_AT = 1_024
 /** Below this a loop is faster than `set`. */
 const LOOP_BYTES_MAX = 64
@@ -120,7 +125,7 @@ export class Instructions {
    *  @param beforeRow called before each row; may throw */
   constructor(environment: number, beforeRow: () => void) {
     this.#beforeRow = beforeRow
-    assert(KEY_BYTES_MAX < 900 && VALUE_BYTES_MAX <= 2_048, 'an instruction has room for any row')
+    assert(KEY_BYTES_MAX < 900 && VALUE_BYTES_MAX <= 2_048, 'the instruction buffer must fit the largest row')
     this.#environment = environment
   }
 
@@ -128,13 +133,13 @@ export class Instructions {
     this.#put(PUT, table, key, value)
   }
 
-  /** False if the key exists already. */
+  /** Inserts a row. Returns false if the key already exists. */
   insert(table: NativeTable, key: Uint8Array, value: Uint8Array): boolean {
     this.#put(PUT | NO_OVERWRITE, table, key, value)
     return this.#isDone()
   }
 
-  /** False if the key is not after all others in the table. */
+  /** Appends a row. Returns false if the key does not sort after all others in the table. */
   append(table: NativeTable, key: Uint8Array, value: Uint8Array): boolean {
     this.#put(PUT | APPEND, table, key, value)
     return this.#isDone()
@@ -148,7 +153,7 @@ export class Instructions {
     native.write(this.#environment, this.#address)
   }
 
-  /** False if the key does not exist. */
+  /** Removes a row. Returns false if the key does not exist. */
   remove(table: NativeTable, key: Uint8Array): boolean {
     this.#begin(REMOVE, table, key)
     native.write(this.#environment, this.#address)
@@ -175,7 +180,7 @@ function copy(from: Uint8Array, to: Uint8Array, at: number): void {
   else for (let i = 0; i < from.length; i++) to[at + i] = from[i] as number
 }
 
-/** lmdb does not export its key buffer, but it passes the buffer to `writeKey`. */
+/** Captures lmdb's key buffer, which it does not export but passes to `writeKey`. */
 function catchKeyBuffer(table: NativeTable): Uint8Array {
   type Writes = { writeKey(key: Uint8Array, target: Uint8Array, at: number): number }
   const store = table as unknown as Writes
@@ -187,6 +192,6 @@ function catchKeyBuffer(table: NativeTable): Uint8Array {
   }
   table.getBinaryFast(Uint8Array.of(1))
   store.writeKey = writeKey
-  assert(caught !== undefined, 'lmdb writes a key through writeKey')
+  assert(caught !== undefined, 'lmdb must pass its key buffer to writeKey')
   return caught
 }

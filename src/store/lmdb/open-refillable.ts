@@ -1,9 +1,16 @@
-/** Opens a store that can be filled again. One that was being written when the machine crashed begins anew. */
+/**
+ * Opens a store whose contents can be synced again, and which may therefore be discarded after a machine
+ * crash.
+ */
 import { faultCode } from '#lib/fault.ts'
 import { discardStore } from './clean-mark.ts'
 import { type LmdbKeyValue, type LmdbOptions, openLmdb } from './key-value.ts'
 
-/** @param onDiscard called before the rows of such a store are removed */
+/**
+ * Opens an LMDB store, and recreates it empty if the machine crashed while it was being written.
+ *
+ * @param onDiscard called before such a store is removed
+ */
 export function openRefillable(options: LmdbOptions, onDiscard: () => void = () => {}): LmdbKeyValue {
   try {
     return openLmdb(options)

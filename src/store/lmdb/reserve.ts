@@ -1,8 +1,10 @@
 /**
- * Reserves disk space for a store that is written through its memory map. There a full disk is not an error
- * but a SIGBUS, which ends the process. So before each transaction this module writes zeros behind the last
- * page through the file, where a full disk is an ordinary ENOSPC. A transaction that may outgrow the reserve
- * checks the free space while it grows, and gives up if the disk is nearly full.
+ * Reserves disk space for a store that is written through its memory map, where a full disk raises SIGBUS and
+ * kills the process instead of returning an error.
+ *
+ * Before each transaction, zeros are written after the last page through the file descriptor, where a full
+ * disk is an ordinary ENOSPC. A transaction that may outgrow the reserve checks the free space as it grows,
+ * and aborts if the disk is nearly full.
  */
 import { closeSync, openSync, statfsSync, writeSync } from 'node:fs'
 import { constants } from 'node:os'
@@ -12,9 +14,9 @@ import { storeLimits } from './limits.ts'
 
 const RESERVE_BYTES = storeLimits.diskReserveBytes.value
 /**
- * One page, as LMDB writes. After larger writes the kernel caches large folios, and the first write to each
- * page through the map then checks every block of the folio. That costs 15 ms of system time a mainnet block
- * instead of 2 (Linux 6.18, ext4).
+ * Zeros are written one page at a time, as LMDB writes. After larger writes the kernel caches large folios,
+ * and the first write to each page through the map then checks every block of the folio. That costs 15 ms of
+ * system time per mainnet block instead of 2 ms (Linux 6.18, ext4).
  */
 const STEP_BYTES = PAGE_BYTES
 /** A row dirties its own page and, when a page splits, a share of the parent and sibling pages. */
@@ -25,15 +27,26 @@ const ROWS_A_LOOK = 256
 const ROWS_RESERVED = RESERVE_BYTES / PAGE_BYTES / PAGES_A_ROW
 
 export interface Reserve {
-  /** Call it before each transaction, with the bytes that the store uses.
-   *  @throws Fault store/disk-low */
+  /**
+   * Extends the reserve past the `usedBytes` of the store. Call it before each transaction.
+   *
+   * @throws Fault store/disk-low
+   */
   ensure(usedBytes: number): void
-  /** Call it before each row is written. @throws Fault store/disk-low */
+  /**
+   * Counts a row, and checks the free space if the reserve may run out. Call it before each row is written.
+   *
+   * @throws Fault store/disk-low
+   */
   row(): void
   close(): void
 }
 
-/** @param freeBytes free disk space that is available without root rights */
+/**
+ * Opens the disk reserve of the data file at `path`.
+ *
+ * @param freeBytes returns the disk space that is available to unprivileged users
+ */
 export function openReserve(path: string, freeBytes = () => freeBytesOf(path)): Reserve {
   const file = openSync(path, 'r+')
   const zeros = new Uint8Array(STEP_BYTES)
@@ -68,12 +81,13 @@ function freeBytesOf(path: string): number {
   return bavail * bsize
 }
 
-/** Node gives names, and LMDB numbers. */
+/** Node reports error codes as names, and LMDB as numbers. */
 const NO_ROOM: readonly unknown[] = ['ENOSPC', 'EDQUOT', constants.errno.ENOSPC, constants.errno.EDQUOT]
 
 /**
- * Turns a full disk or quota into a fault. Returns any other error unchanged. Where a part of a write still fits, LMDB
- * reports EIO (lmdb 3.5.6). Only the free space tells that from a failing disk.
+ * Converts a full disk or exceeded quota into a fault, and returns any other error unchanged. If part of a
+ * write still fits, LMDB reports EIO (lmdb 3.5.6), and only the free space distinguishes that from a failing
+ * disk.
  */
 export function diskLow(path: string, cause: unknown): unknown {
   const { code } = cause as NodeJS.ErrnoException
@@ -84,7 +98,7 @@ export function diskLow(path: string, cause: unknown): unknown {
 function noRoom(path: string, cause?: unknown): Fault {
   return new Fault(
     'store/disk-low',
-    `the disk of ${path} has less than ${RESERVE_BYTES >> 20} MiB free: free some space, and writing continues`,
+    `the disk of ${path} has less than ${RESERVE_BYTES >> 20} MiB free: writing resumes once space is freed`,
     { path },
     cause === undefined ? {} : { cause },
   )

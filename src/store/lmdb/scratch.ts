@@ -1,4 +1,7 @@
-/** A store for the time of one command. Its folder is emptied before and after, under a lock. */
+/**
+ * A temporary LMDB store that lasts for one CLI command. Its directory is locked, and is removed before and
+ * after use.
+ */
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -7,14 +10,19 @@ import type { Scope } from '#lib/scope.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { openLmdb } from './key-value.ts'
 
-/** Other files may be put into the folder too. @throws Fault store/* */
+/**
+ * Opens an empty scratch store under `path`, and removes the directory when `scope` closes. The caller may
+ * put other files into the directory too.
+ *
+ * @throws Fault store/*
+ */
 export function openScratch(path: string, scope: Pick<Scope, 'defer'>): KeyValue {
   const lock = `${path}.lock`
   const remove = (): void => rmSync(path, { recursive: true, force: true })
   try {
     mkdirSync(lock, { recursive: true })
   } catch (cause) {
-    throw new Fault('store/not-writable', `${path} cannot be made: ${messageOf(cause)}`, { path }, { cause })
+    throw new Fault('store/not-writable', `cannot create ${path}: ${messageOf(cause)}`, { path }, { cause })
   }
   scope.defer(lockFolder(lock, { code: 'store/held', what: 'scratch store' }))
   remove()

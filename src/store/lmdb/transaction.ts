@@ -1,6 +1,6 @@
 /**
- * One transaction over all tables: a reader's snapshot, or the writer's transaction, which sees its own
- * writes.
+ * An LMDB transaction over all tables: either a reader's snapshot, or the writer's transaction, which sees
+ * its own writes.
  */
 import { assert } from '#lib/assert.ts'
 import { KEY_BYTES_MAX, type Row, type Table, VALUE_BYTES_MAX, type WriteTx } from '#io/storage/key-value.ts'
@@ -22,10 +22,13 @@ export class Transaction implements WriteTx {
   readonly #buffers: Buffers
   readonly #address: number
   readonly #instructions: Instructions | undefined
-  /** Kept until the end: using the address of a garbage-collected cursor is a segfault. */
+  /**
+   * Cursors are retained until the transaction ends, because using a garbage-collected cursor's address
+   * segfaults.
+   */
   readonly #cursors = new Map<Table, Cursor>()
   readonly #backwards = new Map<Table, Cursor>()
-  /** Tables whose cursor stands on a row. */
+  /** Tables whose cursor is positioned on a row. */
   readonly #standing = new Set<Table>()
   #open = true
 
@@ -59,26 +62,26 @@ export class Transaction implements WriteTx {
   }
 
   next(table: Table): Row | undefined {
-    assert(this.#open, 'a transaction that has ended is not used')
+    assert(this.#open, 'a transaction must not be used after it has ended')
     const cursor = this.#standing.has(table) ? this.#cursors.get(table) : undefined
     return cursor && this.#stand(table, native.iterate(cursor.address))
   }
 
   put(table: Table, key: Uint8Array, value: Uint8Array): void {
     checkKey(key)
-    assert(value.length <= VALUE_BYTES_MAX, 'a value has at most 1.9 KB')
+    assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 1.9 KB')
     this.#writing().put(this.#tables[table], key, value)
   }
 
   insert(table: Table, key: Uint8Array, value: Uint8Array): boolean {
     checkKey(key)
-    assert(value.length <= VALUE_BYTES_MAX, 'a value has at most 1.9 KB')
+    assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 1.9 KB')
     return this.#writing().insert(this.#tables[table], key, value)
   }
 
   append(table: Table, key: Uint8Array, value: Uint8Array): void {
     checkKey(key)
-    assert(value.length <= VALUE_BYTES_MAX, 'a value has at most 1.9 KB')
+    assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 1.9 KB')
     const writing = this.#writing()
     if (!writing.append(this.#tables[table], key, value)) writing.put(this.#tables[table], key, value)
   }
@@ -90,25 +93,28 @@ export class Transaction implements WriteTx {
 
   /** Closes the cursors, which must not outlive lmdb's transaction. */
   end(): void {
-    assert(this.#open, 'a transaction ends once')
+    assert(this.#open, 'a transaction must end only once')
     this.#open = false
     for (const cursor of this.#cursors.values()) cursor.close()
     for (const cursor of this.#backwards.values()) cursor.close()
   }
 
   #writing(): Instructions {
-    assert(this.#open && this.#instructions !== undefined, 'rows are written within a write transaction')
+    assert(
+      this.#open && this.#instructions !== undefined,
+      'rows must be written in an open write transaction',
+    )
     return this.#instructions
   }
 
   #setKey(key: Uint8Array): void {
     checkKey(key)
-    assert(this.#open, 'a transaction that has ended is not used')
+    assert(this.#open, 'a transaction must not be used after it has ended')
     this.#buffers.setKey(key)
   }
 
   #cursor(cursors: Map<Table, Cursor>, table: Table): Cursor {
-    assert(this.#open, 'a transaction that has ended is not used')
+    assert(this.#open, 'a transaction must not be used after it has ended')
     let cursor = cursors.get(table)
     if (cursor === undefined) {
       cursor = new native.Cursor(this.#tables[table].db, this.#address)
@@ -133,9 +139,9 @@ export class Transaction implements WriteTx {
 
 /** A separate function, so that successful reads build no message. */
 function failedRead(table: Table, code: number): never {
-  assert(false, `a read of ${table} succeeds (lmdb ${code})`)
+  assert(false, `cannot read table ${table} (lmdb error ${code})`)
 }
 
 function checkKey(key: Uint8Array): void {
-  assert(key.length > 0 && key.length <= KEY_BYTES_MAX, 'a key has 1 to 480 bytes')
+  assert(key.length > 0 && key.length <= KEY_BYTES_MAX, 'a key must have 1 to 480 bytes')
 }

@@ -38,10 +38,10 @@ function begin() {
   return { kv, store, frames, add, search }
 }
 
-test('the index names exactly the logs of a term while runs are joined and blocks are undone', () => {
+test('the log index returns exactly the logs of a term while runs are joined and blocks are undone', () => {
   const { kv, store, frames, add, search } = begin()
   const prng = createPrng('postings')
-  // Each goes back into a wide run, one that is half joined and one that is whole.
+  // Each reorg reaches back into a wide run: one that is half joined, and one that is complete.
   const reorganisations = [165, 330]
   while (frames.length < 340) {
     add(Array.from({ length: prng.pick([0, 3, 9, 20, 20, 250]) }, () => prng.between(0, 11)))
@@ -63,7 +63,7 @@ test('the index names exactly the logs of a term while runs are joined and block
   assert.equal(reading(kv, (tx) => runsOf(tx, { from: 0, to: 127 })).length, 1)
 })
 
-test('a log is found whose index does not fit into a posting', () => {
+test('the log index finds a log whose index does not fit in a posting', () => {
   const { add, search } = begin()
   add([...new Array<number>(65_540).fill(1), 2])
   assert.ok(search(makeAddress(2), 1, 1).includes('1 65540'))

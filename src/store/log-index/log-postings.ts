@@ -1,7 +1,7 @@
 /**
- * Writes the index of logs (posting-runs.ts) from the blocks' log rows, when the applier is idle. It reaches up to the
- * block `indexed`. Each block gets a run of its own. Runs are later joined into wider ones, so that a query searches
- * once for 128 blocks.
+ * Builds the log index (posting-runs.ts) from stored logs while the applier is idle. The index covers blocks
+ * up to `Status.indexed`. Each block first gets a run of its own. Runs are later joined into wider ones, so
+ * that a query needs one search per 128 blocks.
  */
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
@@ -31,7 +31,10 @@ export function unindexBlock(tx: WriteTx, block: number): void {
     takeFromRun(tx, POSTINGS, runOf(level, block), (posting) => isOfBlock(posting, block))
 }
 
-/** The next runs to join. All blocks of the wider run are indexed, and deep enough that undo is rare. */
+/**
+ * Selects the next runs to join. All blocks of the wider run must be indexed, and deep enough that undo is
+ * rare.
+ */
 export function runsToJoin(
   tx: Seeks,
   { chainFrom, olderBlocks, indexed }: Readonly<Status>,

@@ -1,6 +1,7 @@
 /**
- * Stored logs: one row each, under `block 4 ‖ log index 4 ‖ part 2`. A query examines many logs and returns
- * only some. So each log is read into the same array, and its fields are exposed as offsets, not decoded.
+ * Reads stored logs, which are keyed by `block 4 ‖ log index 4 ‖ part 2`. A query examines many logs and
+ * returns few, so every log is read into the same buffer and its fields are exposed as offsets instead of
+ * being decoded.
  */
 import type { Log } from '#chain/transaction/receipt.ts'
 import { assert } from '#lib/assert.ts'
@@ -18,7 +19,7 @@ const NEAR_LOGS = 8
 const TOPIC_BYTES = 32
 
 export class LogRow implements StoredLog {
-  /** Made with the first log: every snapshot has a row, and few read logs. */
+  /** Allocated on first use, because every snapshot has a `LogRow` but few of them read logs. */
   bytes = new Uint8Array()
   dataTo = 0
   logIndex = 0
@@ -35,7 +36,7 @@ export class LogRow implements StoredLog {
     return LOG_FIXED_BYTES + TOPIC_BYTES * this.topicCount
   }
 
-  /** A log whose first row has just been found. */
+  /** Loads a log, given its first row, on which the cursor must be positioned. */
   read(tx: Seeks, first: Row, logIndex: number): void {
     this.logIndex = logIndex
     this.dataTo = 0
@@ -43,13 +44,13 @@ export class LogRow implements StoredLog {
       this.#append(part)
       if (part.length < PART_BYTES) break
       const more = tx.next('logs')
-      assert(more !== undefined, 'all parts of a log are stored')
+      assert(more !== undefined, 'all parts of a log must be stored')
       part = more.value
     }
-    assert(this.dataAt <= this.dataTo, 'a log row is as long as its layout says')
+    assert(this.dataAt <= this.dataTo, 'a log row must not be shorter than its layout')
   }
 
-  /** To be called when the log has been read. */
+  /** Releases the buffer if it is oversized. Call this after the log has been read. */
   free(): void {
     if (this.bytes.length > PART_BYTES) release(this.bytes)
   }
@@ -85,7 +86,10 @@ export function visitLogs(
   }
 }
 
-/** The same for some logs of a block only, ascending; false where `visit` ended it. */
+/**
+ * Like {@link visitLogs}, for the logs with the given ascending indexes. Returns false if `visit` stopped
+ * early.
+ */
 export function visitSomeLogs(
   tx: Seeks,
   { number, indexes }: { readonly number: number; readonly indexes: readonly number[] | 'any' },
@@ -105,7 +109,7 @@ export function visitSomeLogs(
   return goesOn
 }
 
-/** A copy that outlives the visit. */
+/** Copies a stored log into a `Log` that stays valid after the visitor returns. */
 export function copyLog({ bytes, addressAt, topicsAt, topicCount, dataAt, dataTo }: StoredLog): Log {
   const own = bytes.slice(addressAt, dataTo)
   const view = (from: number, to: number): Uint8Array => own.subarray(from - addressAt, to - addressAt)
@@ -120,15 +124,15 @@ function seekLog(tx: Seeks, number: number, logIndex: number): Row {
   putU32(key, 0, number)
   putU32(key, 4, logIndex)
   const row = tx.seek('logs', key)
-  assert(row !== undefined && getU32(row.key, 4) === logIndex, 'an indexed log is stored')
+  assert(row !== undefined && getU32(row.key, 4) === logIndex, 'an indexed log must be stored')
   return row
 }
 
-/** The first row of a log of the block in which the cursor stands. */
+/** Advances the cursor to the first row of a later log in the current block. */
 function nextLog(tx: Seeks, logIndex: number): Row {
   for (;;) {
     const row = tx.next('logs')
-    assert(row !== undefined && getU32(row.key, 4) <= logIndex, 'an indexed log is stored')
+    assert(row !== undefined && getU32(row.key, 4) <= logIndex, 'an indexed log must be stored')
     if (getU32(row.key, 4) === logIndex) return row
   }
 }

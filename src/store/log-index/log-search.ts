@@ -1,7 +1,7 @@
 /**
- * Finds the candidate logs of a query in the index, 128 blocks at a time. The most selective position so far
- * is read first, the others only for the remaining blocks. So a query's cost depends on its matches, not on
- * its most common term.
+ * Searches the log index for the candidate logs of a filter, one epoch (128 blocks) at a time. The position
+ * (address or topic) that has been most selective so far is read first, and the others only for the remaining
+ * blocks. The cost of a query therefore depends on its matches, not on its most common term.
  */
 import { type Pace, unpaced } from '#lib/pace.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
@@ -12,9 +12,9 @@ type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
 
 /** Blocks are looked up one by one if that takes at most this many seeks. Otherwise the range is scanned. */
 const LOOKUPS_MAX = 12
-/** With so many candidates in a block, all its logs are looked at. */
+/** Once a block has this many candidates, all its logs are examined. */
 const LISTED_LOGS_MAX = 944
-/** Of each block. */
+/** The search stops narrowing at this many candidates per block. */
 const FEW_LOGS = 4
 /**
  * Once the rarest position has matched more blocks than this, an untried position is read: it may be rarer.
@@ -42,14 +42,17 @@ interface Position {
   found: number | undefined
 }
 
+/**
+ * Searches the log index for one filter, and learns across epochs which of its positions are most selective.
+ */
 export class LogSearch {
   readonly #positions: Position[]
   readonly #pace: Pace
 
-  /** @param pace asked at each search and block; its transaction stays open meanwhile */
+  /** @param pace called at each seek and block, while the transaction stays open */
   constructor({ addresses, topics }: LogTerms, pace: Pace = unpaced) {
     this.#pace = pace
-    // Before anything is known: third and fourth topics are the rarest, events' signatures the most common.
+    // Initial order: third and fourth topics tend to be the rarest, and event signatures the most common.
     const [event, second, ...others] = topics.map((alternatives, i) =>
       position(ADDRESS + 1 + i, alternatives),
     )
@@ -63,7 +66,7 @@ export class LogSearch {
     return this.#positions.length === 0
   }
 
-  /** Of blocks `from` to `to`, which are of one epoch. A log that is not among them does not match. */
+  /** Returns the candidates in blocks `from` to `to`, which must be in one epoch. No other log can match. */
   candidates(tx: Reads, from: number, to: number): Candidates {
     this.#positions.sort((a, b) => (a.found ?? UNTRIED) - (b.found ?? UNTRIED))
     let left: Found | undefined
@@ -83,7 +86,7 @@ export class LogSearch {
   }
 }
 
-/** Ranges of one epoch each, ascending, that together are `from` to `to`. */
+/** Splits the blocks `from` to `to` (inclusive) into ascending ranges that each lie within one epoch. */
 export function* epochsOf(from: number, to: number): Generator<readonly [number, number]> {
   for (let start = from; start <= to; ) {
     const end = Math.min(to, start | (EPOCH_BLOCKS - 1))

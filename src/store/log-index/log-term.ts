@@ -1,13 +1,16 @@
 /**
- * A term is a condition on a log: a position (the address or a topic) and the bytes there. The index
- * identifies terms by a 48-bit hash, of which postings keep 30 bits. A collision costs an extra row read, but
- * never gives a wrong answer.
+ * Hashes the terms of the log index. A term is a position in a log (the address or a topic) together with the
+ * bytes at that position. The index identifies a term by a 48-bit hash, of which postings keep 30 bits. A
+ * collision costs an extra row read, but never causes a wrong result.
  */
 
-/** Position of a log's address; topics stand at 1 to 4. */
+/** The position of a log's address. Topics have positions 1 to 4. */
 export const ADDRESS = 0
 
-/** Of `bytes[from, to)`, a multiple of four bytes. Two multiplicative lanes as in MurmurHash3: keccak would cost as much as the rows. */
+/**
+ * Hashes the term `bytes[from, to)`, whose length must be a multiple of four. It uses two multiplicative
+ * lanes as in MurmurHash3, because keccak would cost as much as the rows themselves.
+ */
 export function termHash(position: number, bytes: Uint8Array, from = 0, to = bytes.length): number {
   let a = (position + 1) * 0x9e3779b1
   let b = ~a

@@ -10,9 +10,9 @@ import { PART_BYTES } from '#store/parts.ts'
 import { fillingOrder, rowIn, type RunLayout } from '#store/history/runs.ts'
 
 export const EPOCH_BLOCKS = 128
-/** Blocks of a run, by its level. */
+/** Blocks per run, for each level. */
 export const RUN_BLOCKS: readonly number[] = [1, 16, EPOCH_BLOCKS]
-/** Stands for this log index and all higher ones. */
+/** Represents this log index and all higher ones. */
 export const ANY_LOG = 0xffff
 
 const LOGS = ANY_LOG + 1
@@ -26,7 +26,7 @@ const view = new DataView(bytes.buffer)
 
 type Seeks = Pick<ReadTx, 'seek' | 'next'>
 
-/** Blocks of one epoch. */
+/** An inclusive range of blocks within one epoch. */
 export interface BlockRange {
   readonly from: number
   readonly to: number
@@ -53,7 +53,11 @@ export const POSTINGS: RunLayout<number> = {
   },
 }
 
-/** @param term 48 bits, of which the highest 30 are kept */
+/**
+ * Encodes a posting.
+ *
+ * @param term a 48-bit term hash, of which the highest 30 bits are kept
+ */
 export function postingOf(term: number, block: number, logIndex: number): number {
   return (
     (Math.floor(term / 2 ** 18) * EPOCH_BLOCKS + (block % EPOCH_BLOCKS)) * LOGS + Math.min(logIndex, ANY_LOG)
@@ -64,20 +68,25 @@ export function isOfBlock(posting: number, block: number): boolean {
   return Math.floor(posting / LOGS) % EPOCH_BLOCKS === block % EPOCH_BLOCKS
 }
 
-/** The run of a level that covers the block. */
+/** Returns the key prefix of the run that covers `block` at a level. */
 export function runOf(level: number, block: number): Uint8Array {
   const run = new Uint8Array(5).fill(FIRST_LEVEL + level)
   putU32(run, 1, block - (block % (RUN_BLOCKS[level] as number)))
   return run
 }
 
-/** Where the first stored run of a level begins that covers this block or a later one. */
+/**
+ * Returns the first block of the first stored run at a level that covers `block` or a later one, or Infinity.
+ */
 export function firstRunFrom(tx: Seeks, level: number, block: number): number {
   const key = tx.seek('postings', runOf(level, block))?.key
   return key?.[0] === FIRST_LEVEL + level ? getU32(key, 1) : Number.POSITIVE_INFINITY
 }
 
-/** The stored runs that may have postings of these blocks. While runs are joined, a block's postings are in several. */
+/**
+ * Lists the stored runs that may hold postings of these blocks. During a join, a block's postings span
+ * several runs.
+ */
 export function runsOf(tx: Seeks, { from, to }: BlockRange): Uint8Array[] {
   const runs: Uint8Array[] = []
   RUN_BLOCKS.forEach((blocks, level) => {

@@ -1,8 +1,11 @@
-/** What the applier stores with every block beside the chain: where the feed was, and the feed machine's state there. */
+/**
+ * Encodes the feed progress that the applier stores with every block: where it is in the feed, and the
+ * fork-choice state at that point.
+ */
 import { assert } from '#lib/assert.ts'
 
 export interface FeedProgress {
-  /** Position of the record that decided the store's head, safe and finalized. */
+  /** Feed position of the record that decided the store's head, safe and finalized blocks. */
   readonly decidedAt: number
   /** keccak-256 of the last processed record. It detects a feed that was replaced at the same address. */
   readonly lastDigest: Uint8Array
@@ -13,8 +16,9 @@ const DECIDED_BYTES = 8
 const DIGEST_BYTES = 32
 const HEAD_BYTES = DECIDED_BYTES + DIGEST_BYTES
 
+/** Encodes feed progress as `decidedAt 8 ‖ lastDigest 32 ‖ fork-choice state`. */
 export function encodeFeedProgress({ decidedAt, lastDigest, machine }: FeedProgress): Uint8Array {
-  assert(lastDigest.length === DIGEST_BYTES, 'a digest has 32 bytes')
+  assert(lastDigest.length === DIGEST_BYTES, 'a digest must have 32 bytes')
   const out = new Uint8Array(HEAD_BYTES + machine.length)
   new DataView(out.buffer).setBigUint64(0, BigInt(decidedAt))
   out.set(lastDigest, DECIDED_BYTES)
@@ -22,6 +26,7 @@ export function encodeFeedProgress({ decidedAt, lastDigest, machine }: FeedProgr
   return out
 }
 
+/** Decodes the output of {@link encodeFeedProgress}. The arrays in the result are views of `bytes`. */
 export function decodeFeedProgress(bytes: Uint8Array): FeedProgress {
   return {
     decidedAt: Number(new DataView(bytes.buffer, bytes.byteOffset).getBigUint64(0)),

@@ -27,7 +27,7 @@ function rig() {
   }
 }
 
-test('a removed block is kept for a day, and then leaves no row behind', () => {
+test('a removed block is retained for a day and then deleted completely', () => {
   const { rows, table, keep, has } = rig()
   for (const n of [1, 2, 1]) keep(n)
   dropRemoved(table, 2 + REMOVED_SECONDS_MAX)
@@ -36,13 +36,13 @@ test('a removed block is kept for a day, and then leaves no row behind', () => {
   assert.equal(rows.size, 0)
 })
 
-test('of too many removed blocks the oldest go', () => {
+test('the oldest removed blocks are dropped when there are too many', () => {
   const { keep, has } = rig()
   for (let n = 0; n <= REMOVED_BLOCKS_MAX; n++) keep(n)
   assert.deepEqual([0, 1, REMOVED_BLOCKS_MAX].map(has), [false, true, true])
 })
 
-test('a fence makes the removed blocks from its number on unreadable', () => {
+test('invalidateRemoved makes removed blocks unreadable from the fenced number on', () => {
   const { rows, table, keep, has } = rig()
   for (const n of [3, 1, 2]) keep(n)
   voidRemoved(table, 2)

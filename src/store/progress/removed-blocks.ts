@@ -1,7 +1,9 @@
 /**
- * Frames of blocks that were on the chain and left it. Fork choice forgets such a block when its number is final. A
- * subscriber that was away must still hear that its logs are gone, so a copy stays for a day of the chain's time.
- * The copies stand in the side table, with a queue that names them in the order in which they left.
+ * Retains the frames of blocks that a reorg removed from the canonical chain. Fork choice drops such a block
+ * once its height is finalized, but a subscriber that reconnects must still be notified of the removed logs.
+ * A copy is therefore kept for one day of chain time.
+ *
+ * The copies are stored in the side-chain table, with a queue that lists them in order of removal.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -10,7 +12,7 @@ import { concatBytes, equalBytes, fromHex, fromUtf8, utf8 } from '#lib/bytes.ts'
 
 export const REMOVED_SECONDS_MAX = 86_400
 export const REMOVED_BLOCKS_MAX = 4_096
-/** More than one, so that the queue shrinks; few, because they go in the transaction of a block. */
+/** More than one, so that the queue shrinks, but few, because they are deleted in a block's transaction. */
 const DROPPED_AT_ONCE = 4
 
 interface Reader {
@@ -22,7 +24,7 @@ interface Writer extends Reader {
 }
 type Entry = Pick<Header, 'hash' | 'timestamp' | 'number'>
 
-/** The queue has the entries from `first` to below `next`. */
+/** The bounds of the queue: `first` is inclusive and `next` is exclusive. */
 interface Ends {
   readonly first: number
   readonly next: number
@@ -30,11 +32,18 @@ interface Ends {
 const ENDS_KEY = utf8('removed')
 const FRAME_SUFFIX = utf8('-')
 
-/** The encoded frame, or undefined where the block never left this store's chain, or left it too long ago. */
+/**
+ * Reads the encoded frame of a removed block. Returns undefined if the block was never removed from this
+ * store's chain, or has expired.
+ */
 export function removedFrame(reader: Reader, hash: BlockHash): Uint8Array | undefined {
   return reader.side(frameKey(hash))
 }
 
+/**
+ * Stores the encoded frame of a block that left the canonical chain, unless it is already retained, and
+ * prunes a few expired frames.
+ */
 export function keepRemoved(writer: Writer, { hash, timestamp, number }: Entry, frame: Uint8Array): void {
   if (removedFrame(writer, hash) !== undefined) return
   const { first, next } = read<Ends>(writer, ENDS_KEY) ?? { first: 0, next: 0 }
@@ -44,7 +53,10 @@ export function keepRemoved(writer: Writer, { hash, timestamp, number }: Entry, 
   dropRemoved(writer, timestamp)
 }
 
-/** After a fence, frames from this block number on may be wrong. Their entries leave the queue in their turn. */
+/**
+ * Deletes the retained frames from block number `from` on, because they may be wrong after a fence. Their
+ * queue entries expire as usual.
+ */
 export function voidRemoved(writer: Writer, from: number): void {
   const { first, next } = read<Ends>(writer, ENDS_KEY) ?? { first: 0, next: 0 }
   for (let index = first; index < next; index++) {
@@ -53,14 +65,18 @@ export function voidRemoved(writer: Writer, from: number): void {
   }
 }
 
-/** Drops a few frames that are too old or too many. @param nowSeconds the timestamp of the head */
+/**
+ * Deletes a few of the oldest frames if they have expired or the queue is over its limit.
+ *
+ * @param nowSeconds the timestamp of the head block
+ */
 export function dropRemoved(writer: Writer, nowSeconds: number): void {
   for (let dropped = 0; dropped < DROPPED_AT_ONCE; dropped++) {
     const ends = read<Ends>(writer, ENDS_KEY)
     if (ends === undefined) return
     const { first, next } = ends
     const oldest = read<Entry>(writer, entryKey(first))
-    assert(oldest !== undefined, 'the queue of removed blocks has no gap')
+    assert(oldest !== undefined, 'the queue of removed blocks must have no gaps')
     if (next - first <= REMOVED_BLOCKS_MAX && nowSeconds - oldest.timestamp <= REMOVED_SECONDS_MAX) return
     writer.removeSide(frameKey(oldest.hash))
     writer.removeSide(entryKey(first))
@@ -70,7 +86,9 @@ export function dropRemoved(writer: Writer, nowSeconds: number): void {
 }
 
 /**
- * Whether a row of the side table is one of these. They depend on what a store has served, and not only on its feed.
+ * Reports whether a row of the side-chain table belongs to this module. Such rows depend on what the store
+ * has served, not only on its feed.
+ *
  * @param rowKey length ‖ key ‖ part
  */
 export function isRowOfRemoved(rowKey: Uint8Array): boolean {

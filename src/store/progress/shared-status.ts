@@ -1,8 +1,9 @@
 /**
- * The numbers and messages that a replica's applier and answer threads share. Any thread may read the numbers
- * at any time; they are in a SharedArrayBuffer that the composition root creates. Correctness depends on the
- * sequence, which the applier raises *before* it commits. A reader whose snapshot has an older sequence
- * therefore knows that a newer commit may exist.
+ * The status that a replica's applier shares with its RPC threads, and the messages between them. The status
+ * lives in a SharedArrayBuffer that the composition root creates, and any thread may read it at any time.
+ *
+ * Correctness depends on the commit sequence, which the applier increments *before* it commits. A reader
+ * whose snapshot has an older sequence can therefore detect that a newer commit may exist.
  */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import {
@@ -41,54 +42,66 @@ const FIELDS = {
 } as const
 
 export interface Board {
-  /** Of the newest commit, or the one that is about to be made. */
+  /** The sequence number of the newest commit, or of the one that is about to be made. */
   sequence(): number
   setSequence(sequence: number): void
-  /** The highest block number that a master has announced and not taken back. */
+  /** The highest block number that a master has announced and not retracted. */
   announcedNumber(): number
-  /** The number according to the records that the applier has taken. */
+  /** Sets the announced number according to the records that the applier has processed. */
   announce(number: number): void
-  /** A record that the applier has not taken names this block. It counts until that record is applied. */
+  /**
+   * Announces a block from a record that the applier has not processed yet. It counts until that record is
+   * applied.
+   */
   announceAhead(number: number, position: number): void
-  /** One past the last feed position whose consequences are all in the store; not past a head that is held back. */
+  /**
+   * One past the last feed position whose effects are all in the store. It never passes a head that is held
+   * back.
+   */
   applied(): number
   setApplied(position: number): void
-  /** When the store got its head, in milliseconds since 1970: threads share no other clock. 0 before that. */
+  /**
+   * When the store got its head, as Unix time in milliseconds (threads share no other clock). 0 before the
+   * first head.
+   */
   headAtMs(): number
   setHeadAtMs(wallMs: number): void
-  /** The end of the feed as it was at the start: where catching up ends. */
+  /** The end of the feed at startup, which is the target of catch-up. */
   feedEnd(): number
   setFeedEnd(position: number): void
   /** The replica has reached the end that the feed had at startup. */
   isReady(): boolean
   setReady(): void
-  /** What is wrong with this replica, as its applier and its copier see it. */
+  /** The replica's active conditions, as reported by its applier and its state syncer. */
   conditions(): readonly ConditionCode[]
-  /** The one that users see. Cheap enough for each request. */
+  /** The condition that is shown to callers. Cheap enough to read on every request. */
   shownCondition(): ConditionCode | undefined
-  /** Raised after each commit that changes the store's forks. */
+  /** A counter that is incremented after each commit that changes the store's forks. */
   forksRevision(): number
   raiseForksRevision(): void
   setConditions(codes: readonly ConditionCode[]): void
   setCopyConditions(codes: readonly ConditionCode[]): void
-  /** The feed has been silent for longer than is allowed: blocks here may be old, and gateways ask other replicas. */
+  /**
+   * True if the feed has been silent for too long. Local blocks may be outdated, so gateways use other
+   * replicas.
+   */
   isStale(): boolean
-  /** Whole seconds since a record of the feed was heard. */
+  /** Whole seconds since the last feed record was received. */
   silentSeconds(): number
   setSilentSeconds(seconds: number): void
-  /** What the feed has dropped, as it was seen last; undefined before that. */
+  /** The feed's retention as last observed, or undefined before the first observation. */
   feedCover(): FeedCover | undefined
   setFeedCover(cover: FeedCover): void
-  /** How far the copy of older blocks is; undefined without one. */
+  /** The progress of block backfill, or undefined if there is no backfill. */
   history(): HistoryProgress | undefined
   setHistory(progress: HistoryProgress): void
-  /** How much of the snapshot under the store is on this machine; undefined without one. */
+  /** How much of the base snapshot is available locally, or undefined if there is none. */
   base(): HistoryProgress | undefined
   setBase(progress: HistoryProgress | undefined): void
-  /** While a snapshot is taken, the state of this block must stay readable. Else Infinity. */
+  /** The block whose state must stay readable while a snapshot is being created. Otherwise Infinity. */
   heldFrom(): number
   setHeldFrom(number: number | undefined): void
-  /** Mean time in which the logs of a block come into the index; 0 where it is not known. */
+  /** Mean time to index the logs of one block, in microseconds. 0 if unknown. */
   indexUs(): number
   setIndexUs(us: number): void
 }
@@ -98,18 +111,22 @@ interface HistoryProgress {
   readonly secondsLeft: number
 }
 
-/** The text of `/ready` where it is 503; undefined where the replica is ready. */
+/**
+ * Explains why the replica is not ready.
+ *
+ * @returns the body of the 503 response of `/ready`, or undefined if the replica is ready
+ */
 export function whyNotReady(
   board: Board,
   { draining, opened }: { readonly draining: boolean; readonly opened: boolean },
 ): string | undefined {
-  if (draining) return 'this replica is drained: it answers what it was asked, and ends'
+  if (draining) return 'this replica is draining: it will exit after serving its pending requests'
   const isThere = opened && board.isReady()
   return whyAway(isThere ? board.conditions() : [...board.conditions(), 'replica/catching-up'])
 }
 
 export interface FeedCover {
-  /** Its first position. */
+  /** The feed's first retained position. */
   readonly first: number
   /**
    * How long the feed would keep the records that the store needs if the replica stopped now. Undefined if
@@ -125,6 +142,10 @@ const COVER_UNKNOWN = 1
 const COVER_WHOLE = 2
 const COVER_SECONDS = 3
 
+/**
+ * Creates a view of the shared status in `buffer`, which must have `SHARED_STATUS_BYTES` bytes. All fields
+ * are read and written atomically.
+ */
 export function createBoard(buffer: SharedArrayBuffer): Board {
   const numbers = new BigInt64Array(buffer)
   const get = (field: keyof typeof FIELDS): number => Number(Atomics.load(numbers, FIELDS[field]))
@@ -166,7 +187,7 @@ export function createBoard(buffer: SharedArrayBuffer): Board {
       return permille < 0 ? undefined : { permille, secondsLeft: get('historySeconds') }
     },
     setHistory({ permille, secondsLeft }) {
-      set('historySeconds', Math.min(secondsLeft, 0xffff_ffff)) // the link has four bytes for it
+      set('historySeconds', Math.min(secondsLeft, 0xffff_ffff)) // the link encodes it in four bytes
       set('historyPermille', permille + 1)
     },
     base() {
@@ -203,21 +224,21 @@ export function createBoard(buffer: SharedArrayBuffer): Board {
   }
 }
 
-/** From the applier to answer threads. */
+/** Messages from the applier to the RPC threads. */
 export type ApplierNews =
-  /** The store is there (it may have been made just now): snapshots can be bound. */
+  /** The store is open, and may have just been created. Snapshots can be taken from now on. */
   | { readonly kind: 'opened' }
   /**
-   * A commit, an announcement, readiness or a position changed the board. `decided`: the newest heads since the
-   * last news. `moves`: the blocks that went and came with them.
+   * A commit, an announcement, readiness or a new position changed the shared status. `decided` has the
+   * newest heads since the last notification, and `moves` has the blocks that they removed and added.
    */
   | {
       readonly kind: 'moved'
       readonly decided?: readonly HeadContext[]
       readonly moves?: readonly HeadMove[]
     }
-  /** Answer to askFeedEnd; undefined where the feed could not be asked. */
+  /** The response to `askFeedEnd`. `next` is undefined if the feed could not be queried. */
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number | undefined }
 
-/** From answer threads to the applier. */
+/** Messages from the RPC threads to the applier. */
 export type AnswererAsks = { readonly kind: 'askFeedEnd'; readonly nonce: number }

@@ -1,8 +1,10 @@
 /**
- * The stored plan of a switch that is too large for one transaction. The first transaction writes the feed
- * position, the machine's state at that position, and this plan. Each later transaction undoes or applies
- * some blocks, and the last one removes the plan. The store's head shows the progress. A writer that finds a
- * plan completes it before any other work.
+ * The commit plan: a stored record of a head change, such as a deep reorg, that is too large for one
+ * transaction.
+ *
+ * The first transaction writes the feed position, the fork-choice state at that position, and the plan. Each
+ * later transaction undoes or applies some blocks, and the last one removes the plan. The store's head shows
+ * the progress. A writer that finds a plan completes it before any other work.
  */
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -10,22 +12,25 @@ import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import type { Heads } from '#store/identity.ts'
 
 export interface SwitchPlan {
-  /** Newest first; the first was the head. */
+  /** Blocks to undo, newest first, starting with the old head. */
   readonly undo: readonly BlockRef[]
-  /** Oldest first. */
+  /** Blocks to apply, oldest first. */
   readonly apply: readonly BlockRef[]
   /** Undone blocks whose frames are not needed. */
   readonly dropped: readonly BlockHash[]
-  /** The undone frames from this number on are void. `apply` may have the same blocks, so `undo` is emptied once it is done. */
+  /**
+   * Undone frames from this number on are invalid. `apply` may list the same blocks, so `undo` is emptied
+   * once it is done.
+   */
   readonly voidFrom?: number | undefined
-  /** What was served when it began, and at which position of the feed that was decided. */
+  /** The heads that were served when the plan started. `decidedAt` is the feed position that decided them. */
   readonly from: Heads
   readonly decidedAt: number
 }
 
 export type SwitchStep = { readonly kind: 'undo' | 'apply'; readonly block: BlockRef }
 
-/** Beside the chain; shorter than any other key there. */
+/** The plan's key in the side-chain table. It is shorter than any other key there. */
 const PLAN_KEY = utf8('switch')
 
 interface PlanReader {
@@ -38,36 +43,38 @@ interface PlanWriter {
   setCatchingUpTo(number: number | undefined): void
 }
 
-/** The plan that a snapshot is in the middle of. */
+/** Reads the plan that is in progress in a snapshot, or returns undefined if there is none. */
 export function planIn(snapshot: PlanReader): SwitchPlan | undefined {
-  // Read by every commit's first reader: mostly there is none.
+  // Fast path: the first reader of every commit calls this, and usually there is no plan.
   if (snapshot.catchingUpTo === undefined) return undefined
   const bytes = snapshot.side(PLAN_KEY)
   return bytes && (JSON.parse(fromUtf8(bytes)) as SwitchPlan)
 }
+/** Stores a plan and marks the store as catching up, so that it is not served until the plan is removed. */
 export function putPlan(writer: PlanWriter, plan: SwitchPlan): void {
   writer.putSide(PLAN_KEY, utf8(JSON.stringify(plan)))
   writer.setCatchingUpTo(plan.apply.at(-1)?.number ?? branchesAt(plan))
 }
+/** Removes the completed plan, so that the store can be served again. */
 export function removePlan(writer: PlanWriter): void {
   writer.removeSide(PLAN_KEY)
   writer.setCatchingUpTo(undefined)
 }
 
-/** The number of the block that stays and is built upon. */
+/** Returns the number of the common ancestor: the last block that the plan keeps. */
 export function branchesAt({ undo, apply }: Pick<SwitchPlan, 'undo' | 'apply'>): number {
   const lowest = undo.at(-1) ?? apply[0]
-  assert(lowest !== undefined, 'a switch undoes or applies something')
+  assert(lowest !== undefined, 'a commit plan must undo or apply at least one block')
   return lowest.number - 1
 }
 
-/** The next step for a store at `head`; undefined if the switch is complete. */
+/** Returns the plan's next step for a store at `head`, or undefined if the plan is complete. */
 export function nextStep(plan: Pick<SwitchPlan, 'undo' | 'apply'>, head: BlockRef): SwitchStep | undefined {
   const undone = plan.undo.find((block) => sameBlock(block, head))
   if (undone !== undefined) return { kind: 'undo', block: undone }
   const applied = plan.apply.findIndex((block) => sameBlock(block, head))
   const block = plan.apply[applied + 1]
   if (block === undefined) return undefined
-  assert(block.number === head.number + 1, 'a switch goes on from where the store stands')
+  assert(block.number === head.number + 1, 'the next block of a commit plan must follow the head')
   return { kind: 'apply', block }
 }

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createThrottle, pauseAfter } from './throttle.ts'
 
-test('requests and the work on their answers take their share of the time', async () => {
+test('createThrottle limits requests and response processing to the duty cycle', async () => {
   const clock = createVirtualClock()
   const throttle = createThrottle(10, clock, new AbortController().signal)
   const startedMs: number[] = []
@@ -17,6 +17,6 @@ test('requests and the work on their answers take their share of the time', asyn
   assert.deepEqual(startedMs, [0, 400, 1_200, 1_510])
 })
 
-test('a process that was stopped for an hour does not pause for nine', () => {
+test('pauseAfter caps the pause after the process was suspended for an hour', () => {
   assert.equal(pauseAfter(3_600_000, 10), 270_000)
 })

@@ -1,16 +1,23 @@
 /**
- * Limits the load of work in the background. A pause follows each request and the work on its answer, in
- * proportion to their time. So a source that is busy, or has a slow disk, is asked less. Local work counts
- * too, because it often shares the source's machine.
+ * Throttles background work to a duty cycle. Each request and the processing of its response are followed by
+ * a pause proportional to their duration, so a source that is busy or has a slow disk receives fewer
+ * requests. Local work counts too, because it often runs on the same machine as the source.
  */
 import type { Clock } from '#io/clock.ts'
 
-/** No request takes longer. A longer time means that the process was stopped, which was no load. */
+/**
+ * No request takes longer than this. A longer interval means that the process was suspended, which caused no
+ * load.
+ */
 const WORK_MS_MAX = 30_000
 
 export type Throttle = <T>(request: () => Promise<T>) => Promise<T>
 
-/** @param percent of the time that is work, 1 to 100 */
+/**
+ * Creates a throttle that pauses before each request, in proportion to the time since the previous pause.
+ *
+ * @param percent the duty cycle: the share of time spent working, from 1 to 100
+ */
 export function createThrottle(percent: number, clock: Clock, signal: AbortSignal): Throttle {
   let resumedMs = clock.nowMs()
   return async (request) => {
@@ -20,7 +27,11 @@ export function createThrottle(percent: number, clock: Clock, signal: AbortSigna
   }
 }
 
-/** In milliseconds. @param percent as for createThrottle */
+/**
+ * Returns the pause, in milliseconds, that must follow `workMs` of work.
+ *
+ * @param percent the duty cycle, from 1 to 100
+ */
 export function pauseAfter(workMs: number, percent: number): number {
   return Math.min(workMs, WORK_MS_MAX) * (100 / percent - 1)
 }

@@ -1,7 +1,7 @@
 /**
- * The store rows of a final block. They are made without access to the store, so another thread can prepare
- * them and the store's only writer just writes them. All fields are plain data that can be transferred
- * between threads.
+ * Precomputes the store rows of a finalized block for bulk apply. This needs no access to the store, so
+ * another thread can prepare the rows and the single writer only has to write them. All fields are plain data
+ * that can be transferred between threads.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, type Level, refOf } from '#chain/block/frame.ts'
@@ -31,10 +31,11 @@ export interface BlockRows {
 export const ACCOUNT_KEY = 20
 export const SLOT_KEY = 52
 
-/** Shared by all blocks, because new arrays for each block would create as much garbage as there are rows. */
+/** Reused for every block, because new arrays per block would create as much garbage as there are rows. */
 const chain = new RowPacker()
 const values = new ValuePacker()
 
+/** Encodes a frame as packed chain rows and latest state values. */
 export function blockRows(frame: Frame, compress: Compress): BlockRows {
   const { header } = frame.block
   chain.clear() // an earlier frame may have thrown
@@ -54,12 +55,15 @@ export function blockRows(frame: Frame, compress: Compress): BlockRows {
   }
 }
 
-/** The approximate size in bytes. */
+/** Returns the approximate size of a block's rows in bytes. */
 export function bytesOfRows({ chain, accounts, slots, cleared }: BlockRows): number {
   return chain.length + accounts.length + slots.length + cleared.length
 }
 
-/** The buffers to transfer to another thread. Each contains only one array. */
+/**
+ * Lists the buffers to transfer when the rows are sent to another thread. Each buffer backs exactly one
+ * array.
+ */
 export function buffersOfRows({ chain, accounts, slots, cleared }: BlockRows): ArrayBuffer[] {
   return [chain, accounts, slots, cleared].map(({ buffer }) => buffer as ArrayBuffer)
 }

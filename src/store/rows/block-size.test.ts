@@ -7,7 +7,7 @@ import type { Block } from '#chain/block/frame.ts'
 import { blockSize } from './block-size.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 
-test('the size of a block equals the length of its RLP, also where a prefix becomes longer', () => {
+test('blockSize equals the length of the RLP encoding, including at length prefix boundaries', () => {
   const { block } = createChainBuilder().next({ logs: [[], []] })
   const withdrawal = { index: 300n, validatorIndex: 0n, address: makeAddress(1), amount: 2n ** 40n }
   for (const typedBytes of [0, 1, 54, 55, 56, 255, 256, 257, 65_535, 65_536, 70_000]) {

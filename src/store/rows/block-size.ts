@@ -1,4 +1,7 @@
-/** Computes `size` of eth_getBlock: the length of the block's RLP, without encoding it. */
+/**
+ * Computes the `size` field of eth_getBlock responses, the length of the block's RLP, without encoding the
+ * block.
+ */
 import type { Block, Withdrawal } from '#chain/block/frame.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
@@ -7,11 +10,11 @@ import { rlpOf } from '#chain/codec/rlp-fields.ts'
 const LIST = 0xc0
 
 export type Sized = Pick<Block, 'header' | 'ommers' | 'withdrawals'> & {
-  /** Canonical bytes. */
+  /** Each transaction in its canonical encoding. */
   readonly transactions: readonly Uint8Array[]
 }
 
-/** `[header, transactions, ommers, withdrawals?]` (Yellow Paper §4.3, EIP-4895). */
+/** Returns the RLP length of `[header, transactions, ommers, withdrawals?]` (Yellow Paper §4.3, EIP-4895). */
 export function blockSize(block: Sized): number {
   let content = block.header.rlp.length
   // In the list, a typed transaction is a byte string and a legacy transaction is an RLP list (EIP-2718).

@@ -17,7 +17,7 @@ export const GROUP_TRANSACTIONS = 32
 
 const CODECS = ['stored', 'zstd'] as const
 const PROVENANCE_BYTES = 35
-/** In place of a codec. */
+/** Marks a body with several groups. It takes the position of the codec byte. */
 const GROUPED = 0xff
 const PLACES_AT = PROVENANCE_BYTES + 5
 
@@ -63,13 +63,13 @@ export function readBody(
   return { body, provenance: decodeProvenance(value) }
 }
 
-/** Each is an encoded body. */
+/** Reads and decompresses all groups of a block. Each is an encoded body. */
 export function readGroups(tx: Gets, number: number, compress: Compress): Uint8Array[] {
   const value = getParts(tx, 'bodies', u32(number))
   return value === undefined ? [] : groupsIn(value, compress)
 }
 
-/** One group of a stored block; empty behind the last one. */
+/** Reads one group of a stored block. The result is empty if `group` is past the last one. */
 export function readGroup(
   tx: Gets,
   { number, group }: { readonly number: number; readonly group: number },
@@ -114,11 +114,11 @@ function decodeProvenance(bytes: Uint8Array): Provenance {
   const senders = from.u8() === 1 ? 'claimed' : 'recovered'
   const source = SOURCES[from.u8()]
   const level = LEVELS[from.u8()]
-  assert(source !== undefined && level !== undefined, 'a stored block names a known source and level')
+  assert(source !== undefined && level !== undefined, 'a stored block must have a known source and level')
   return { senders, source, level, deltaHash: from.raw(32) }
 }
 
-/** `codec 1 ‖ raw length 4 ‖ bytes`. */
+/** Compresses bytes, if `compress` is given, into `codec 1 ‖ raw length 4 ‖ bytes`. */
 export function pack(raw: Uint8Array, compress?: Compress): Uint8Array {
   const bytes = compress?.compress(raw) ?? raw
   return concatBytes(Uint8Array.of(CODECS.indexOf(compress?.codec ?? 'stored')), u32(raw.length), bytes)
@@ -126,6 +126,6 @@ export function pack(raw: Uint8Array, compress?: Compress): Uint8Array {
 
 export function unpack(packed: Uint8Array, compress: Compress): Uint8Array {
   const codec = CODECS[packed[0] as number]
-  assert(codec !== undefined, 'a packed row names a known codec')
+  assert(codec !== undefined, 'a packed row must have a known codec')
   return compress.expand(codec, packed.subarray(5), getU32(packed, 1))
 }

@@ -1,7 +1,7 @@
 /**
- * Stores the canonical chain in rows: header, body, receipts and logs by block number, and indexes from
- * hashes to numbers. `blockHashes` has the block's own hash, then the hashes of its transactions. BLOCKHASH
- * and answers without full transactions read only this row.
+ * Stores the canonical chain: headers, bodies, receipts and logs by block number, plus lookup indexes by
+ * block hash and transaction hash. A `blockHashes` row holds the block's own hash, followed by its
+ * transaction hashes. BLOCKHASH and responses without full transactions read only this row.
  */
 import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
 import { createdAddress } from '#chain/transaction/sender.ts'
@@ -27,7 +27,7 @@ const HASH_BYTES = 32
 /** The target of a block's rows: a transaction, or an array that is written later. */
 export interface BlockSink extends Pick<WriteTx, 'append'> {
   put(table: 'hashes', key: Uint8Array, value: Uint8Array): void
-  /** Adds the position of a transaction under the prefix of its hash. */
+  /** Adds a transaction's location (block number and index) under the prefix of its hash. */
   place(prefix: Uint8Array, place: Uint8Array): void
 }
 
@@ -53,7 +53,8 @@ export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress:
       ? createdAddress(senders[i] as Address, effectiveNonce(transaction, frame.receipts[i]?.extra))
       : undefined,
   )
-  // Not compressed: a receipt has 15 bytes here, and expanding the list costs more than the rest of an answer.
+  // Not compressed: a receipt takes 15 bytes here, and decompressing the list would cost more than the rest
+  // of a response.
   appendParts(into, 'receipts', block, pack(encodeReceipts(frame.receipts, created)))
   const key = logPrefix(header.number, 0)
   let logIndex = 0
@@ -68,7 +69,10 @@ export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress:
   )
 }
 
-/** The hash alone, of a block older than the chain's rows: BLOCKHASH reads it. Ascending, before any header. */
+/**
+ * Stores only the hash of a block that precedes the stored chain, for BLOCKHASH. Call it in ascending order,
+ * before any header is stored.
+ */
 export function putHash(tx: Pick<WriteTx, 'append'>, number: number, hash: Uint8Array): void {
   appendParts(tx, 'blockHashes', u32(number), hash)
 }
@@ -100,7 +104,7 @@ export function readHeader(tx: Gets, number: number): Header | undefined {
   return rlp && headerFromRlp(rlp)
 }
 
-/** 32 bytes, a copy. */
+/** Returns a copy of a block's 32-byte hash. */
 export function readBlockHash(tx: Gets, number: number): Uint8Array | undefined {
   return tx.get('blockHashes', partKey(u32(number), 0))?.slice(0, HASH_BYTES)
 }
@@ -123,7 +127,7 @@ export function readReceiptRows(tx: Gets, number: number, compress: Compress): R
   return bytes && decodeReceipts(bytes)
 }
 
-/** All receipts of a block, encoded. */
+/** Reads the encoded list of all receipts of a block. */
 export function readReceiptList(tx: Gets, number: number, compress: Compress): Uint8Array | undefined {
   const bytes = getParts(tx, 'receipts', u32(number))
   return bytes && unpack(bytes, compress)
@@ -166,7 +170,7 @@ export class BlockHashes {
   }
 }
 
-/** Seconds. */
+/** Reads a block's timestamp in seconds. */
 export function readTimestamp(tx: Gets, number: number): number | undefined {
   const rlp = tx.get('headers', partKey(u32(number), 0))
   return rlp && timestampIn(rlp)
@@ -183,7 +187,10 @@ export function findTransaction(tx: Gets, hash: Hash32): { number: number; index
   return undefined
 }
 
-/** Adds a position. The row is a list, because several transactions can share a prefix. */
+/**
+ * Adds a transaction's location to the lookup index. The row is a list, because several hashes can share a
+ * prefix.
+ */
 export function addPlace(tx: WriteTx, key: Uint8Array, place: Uint8Array): void {
   if (tx.insert('transactions', key, place)) return
   const others = tx.get('transactions', key)?.slice() ?? new Uint8Array()
@@ -216,7 +223,7 @@ function logPrefix(number: number, logIndex: number): Uint8Array {
   return placeOf(number, logIndex)
 }
 
-/** The hash as text, as in JSON-RPC and block references. */
+/** Formats a block hash as hex, as used in JSON-RPC and block references. */
 export function hashText(bytes: Uint8Array): BlockHash {
   return toHex(bytes) as BlockHash
 }

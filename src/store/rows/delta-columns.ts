@@ -1,6 +1,6 @@
 /**
- * Makes store rows from the columns of a delta. It copies with loops instead of views, because keys are short
- * and a block has thousands of them.
+ * Converts the columns of a delta to store rows. It copies with loops instead of creating views, because keys
+ * are short and a block has thousands of them.
  */
 import type { AccountColumns, SlotColumns } from '#chain/delta/delta.ts'
 import { encodeAccount, encodeSlot } from './rows.ts'
@@ -18,7 +18,7 @@ export function fillSlotKey(out: Uint8Array, { addresses, keys }: SlotColumns, i
   for (let k = 20, at = 32 * i; k < 52; k++, at++) out[k] = keys[at] as number
 }
 
-/** The stored form of account `i`; empty where the account does not exist. */
+/** Encodes account `i` for storage. The result is empty if the account does not exist. */
 export function accountRow(
   { exists, nonces, balances, codeHashes }: Omit<AccountColumns, 'count' | 'addresses'>,
   i: number,
@@ -26,7 +26,7 @@ export function accountRow(
   return exists[i] === 0 ? ABSENT : encodeAccount(nonces, balances, codeHashes, i)
 }
 
-/** The stored form of slot `i`; empty where the slot is zero. */
+/** Encodes slot `i` for storage. The result is empty if the slot is zero. */
 export function slotRow({ values }: Pick<SlotColumns, 'values'>, i: number): Uint8Array {
   return encodeSlot(values, i)
 }

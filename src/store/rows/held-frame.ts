@@ -1,6 +1,7 @@
 /**
- * What a store with one part keeps of a frame. The result is a well-formed frame, so it is applied, undone and kept
- * beside the chain like any other. It does not fit the roots of its header, and must never leave its replica.
+ * Trims frames for a store that holds only one part of the chain. The result is a well-formed frame, so it is
+ * applied, undone and kept on a side chain like any other. It does not match the roots in its header, and
+ * must never leave the replica.
  */
 import type { Frame } from '#chain/block/frame.ts'
 import { makeDelta } from '#chain/delta/delta-builder.ts'
@@ -10,6 +11,10 @@ import type { Part } from '#chain/part.ts'
 const NONE = new Uint8Array(0)
 const NONE_BEFORE = { exists: NONE, nonces: NONE, balances: NONE, codeHashes: NONE, slotValues: NONE }
 
+/**
+ * Removes what a store with the part `holds` does not keep: the body and receipts for `state`, or the delta
+ * for `index`.
+ */
 export function heldOf(frame: Frame, holds: Part): Frame {
   if (holds === 'all') return frame
   if (holds === 'state')

@@ -1,14 +1,16 @@
 /**
- * Packs rows into one array, so that one thread can make them and transfer them to the writing thread without
- * copying. Format for rows of any table: `kind 1 ‖ table 1 ‖ bytes of the key 2 ‖ bytes of the value 2 ‖ key
- * ‖ value`; format for latest values of one table, whose keys all have the same length: `key ‖ bytes of the
- * value 1 ‖ value`.
+ * Packs rows into a single array, so that one thread can prepare them and transfer them to the writer thread
+ * without copying. There are two formats: one for rows of any table, and one for the latest values of a table
+ * whose keys all have the same length.
+ *
+ *   row          = kind 1 ‖ table 1 ‖ key length 2 ‖ value length 2 ‖ key ‖ value
+ *   latest value = key ‖ value length 1 ‖ value
  */
 import { assert } from '#lib/assert.ts'
 import { TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
 import { addPlace, type BlockSink } from './chain-rows.ts'
 
-const KINDS = ['put', 'append', 'insert', 'place'] as const
+const KINDS = ['put', 'append', 'insert', 'location'] as const
 type Kind = (typeof KINDS)[number]
 const HEAD_BYTES = 6
 const FIRST_BYTES = 32 * 1024
@@ -27,18 +29,18 @@ export class RowPacker implements BlockSink {
   append(table: Table, key: Uint8Array, value: Uint8Array): void {
     this.#add('append', table, key, value)
   }
-  /** For rows whose value follows from their key and may already exist. */
+  /** Adds a row whose value is determined by its key, and which may already exist. */
   insert(table: Table, key: Uint8Array, value: Uint8Array): void {
     this.#add('insert', table, key, value)
   }
   place(prefix: Uint8Array, place: Uint8Array): void {
-    this.#add('place', 'transactions', prefix, place)
+    this.#add('location', 'transactions', prefix, place)
   }
 
   count(): number {
     return this.#count
   }
-  /** The packed rows, in an array of their own. */
+  /** Returns a copy of the packed rows. */
   done(): Uint8Array {
     return this.#bytes.slice(0, this.#length)
   }
@@ -81,15 +83,15 @@ export function writePacked(tx: WriteTx, packed: Uint8Array): void {
   for (let at = 0; at < packed.length; ) {
     const kind = KINDS[packed[at] as number]
     const table = TABLES[packed[at + 1] as number]
-    assert(kind !== undefined && table !== undefined, 'a packed row has a kind and a table')
+    assert(kind !== undefined && table !== undefined, 'a packed row must have a known kind and table')
     const keyFrom = at + HEAD_BYTES
     const keyTo = keyFrom + u16(packed, at + 2)
     at = keyTo + u16(packed, at + 4)
-    assert(at <= packed.length, 'packed rows have their stated length')
+    assert(at <= packed.length, 'packed rows must not be truncated')
     const key = packed.subarray(keyFrom, keyTo)
     const value = packed.subarray(keyTo, at)
     if (kind === 'append') tx.append(table, key, value)
-    else if (kind === 'place') addPlace(tx, key, value)
+    else if (kind === 'location') addPlace(tx, key, value)
     else if (kind === 'insert') tx.insert(table, key, value)
     else tx.put(table, key, value)
   }
@@ -105,7 +107,7 @@ export class ValuePacker {
   #length = 0
 
   add(key: Uint8Array, value: Uint8Array): void {
-    assert(value.length < 256, 'the length of a value of the state is one byte')
+    assert(value.length < 256, 'a state value must be shorter than 256 bytes')
     let at = this.#length
     const end = at + key.length + 1 + value.length
     if (end > this.#bytes.length) this.#bytes = larger(this.#bytes, end)
@@ -115,7 +117,7 @@ export class ValuePacker {
     this.#length = end
   }
 
-  /** The packed rows, in an array of their own. */
+  /** Returns a copy of the packed values. */
   done(): Uint8Array {
     return this.#bytes.slice(0, this.#length)
   }

@@ -1,4 +1,7 @@
-/** Keys and values of the state tables. In history, a key has a tag in front of it. */
+/**
+ * Encodes the keys and values of the state tables, `accounts` and `storage`. History and change lists mix
+ * both kinds of keys, so there each key is prefixed with a tag.
+ */
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
 import { copyOf, fromHex } from '#lib/bytes.ts'
@@ -14,20 +17,21 @@ export const ACCOUNT_VALUE_BYTES_MAX = 73
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
 const CONTRACT = 0x80
 
-/** The length of the tagged key that begins at `at`. */
+/** Returns the length of the tagged key that starts at `at`. */
 export function taggedBytes(bytes: Uint8Array, at: number): number {
   return bytes[at] === Tag.account ? ACCOUNT_KEY_BYTES : SLOT_KEY_BYTES
 }
 
-/** The table of the latest value of a tagged key. */
+/** Returns the table that holds the latest value of a tagged key. */
 export function tableOf(tagged: Uint8Array): 'accounts' | 'storage' {
   return tagged[0] === Tag.account ? 'accounts' : 'storage'
 }
 
 /**
- * `flags 1 ‖ nonce ‖ [code hash 32] ‖ balance`, with integers without leading zeros. The flags contain the
- * contract bit and the length of the nonce.
- * @param i the entry, where the three arrays are columns of 8, 32 and 32 bytes
+ * Encodes an account for storage as `flags 1 ‖ nonce ‖ [code hash 32] ‖ balance`. Integers have no leading
+ * zeros, and the flags hold the contract bit and the length of the nonce.
+ *
+ * @param i the index of the account, if the arrays are columns of 8, 32 and 32 bytes per entry
  */
 export function encodeAccount(
   nonce: Uint8Array,
@@ -56,7 +60,7 @@ function isEmptyCode(hashes: Uint8Array, at: number): boolean {
 
 /** Writes the {@link ACCOUNT_BYTES} of a stored account to `out`. */
 export function decodeAccount(row: Uint8Array, out: Uint8Array): void {
-  assert(row.length > 0 && row.length <= ACCOUNT_VALUE_BYTES_MAX, 'a stored account has its layout')
+  assert(row.length > 0 && row.length <= ACCOUNT_VALUE_BYTES_MAX, 'a stored account must have a valid length')
   const flags = row[0] as number
   const nonceEnd = 1 + (flags & 15)
   const codeEnd = nonceEnd + (flags & CONTRACT ? 32 : 0)
@@ -67,15 +71,16 @@ export function decodeAccount(row: Uint8Array, out: Uint8Array): void {
   copy(row, codeEnd, row.length, out, 40)
 }
 
-/** A view of the code hash of a stored account; undefined where the account has no code. */
+/** Returns a view of a stored account's code hash, or undefined if the account has no code. */
 export function codeHashIn(row: Uint8Array): Uint8Array | undefined {
   const flags = row[0] as number
   return flags & CONTRACT ? row.subarray(1 + (flags & 15), 33 + (flags & 15)) : undefined
 }
 
 /**
- * A copy of a slot's value without leading zeros; empty where it is zero.
- * @param i the entry, where the array is a column of 32 bytes
+ * Encodes a slot value for storage: a copy without leading zeros, which is empty for zero.
+ *
+ * @param i the index of the slot, if the array is a column of 32 bytes per entry
  */
 export function encodeSlot(value: Uint8Array, i = 0): Uint8Array {
   const to = Math.min(value.length, 32 * i + 32)
@@ -83,7 +88,7 @@ export function encodeSlot(value: Uint8Array, i = 0): Uint8Array {
   return copyOf(value, from, to - from)
 }
 
-/** Writes 32 bytes to `out`. */
+/** Decodes a stored slot value into the first 32 bytes of `out`. */
 export function decodeSlot(row: Uint8Array, out: Uint8Array): void {
   out.fill(0, 0, 32 - row.length)
   copy(row, 0, row.length, out, 32)

@@ -1,4 +1,4 @@
-/** Prints the rows of a store, so that two stores can be compared table by table. */
+/** Test helper that dumps the rows of a store as text, so that two stores can be compared table by table. */
 import { toHex } from '#lib/bytes.ts'
 import { type KeyValue, reading, type Row, TABLES, type Table } from '#io/storage/key-value.ts'
 import { getU32 } from '#store/codec/bytes.ts'
@@ -15,7 +15,7 @@ import { memoryKeyValue } from './memory-key-value.ts'
 /** The rows of each table in order, as `key value` in hex. */
 export type Dump = Record<Table, string[]>
 
-/** Without removed blocks: a store that catches up has never had them. */
+/** Dumps all rows except those of removed blocks, which a store that caught up never had. */
 export function dumpRows(kv: KeyValue): Dump {
   const linesOf = (table: Table): string[] =>
     rowsOf(kv, table)
@@ -25,8 +25,8 @@ export function dumpRows(kv: KeyValue): Dump {
 }
 
 /**
- * The same for a copy in which no block waits and pruning is done. History and postings are listed by entry, because the cuts of their
- * rows depend on when the writer was idle.
+ * Dumps a normalised copy of the store, with all diff layers merged and pruning complete. History and
+ * postings are listed by entry, because their row boundaries depend on when the writer was idle.
  */
 export function dumpTables(kv: KeyValue): Dump {
   if (reading(kv, readIdentity) === undefined) return dumpRows(kv)
@@ -60,8 +60,9 @@ function rowsOf(kv: KeyValue, table: Table): Row[] {
 }
 
 /**
- * The tables that must be equal in two stores at the same block with the same horizon. Left out are `meta`
- * (commit counter and feed machine), side frames, and code, because undone blocks leave their code behind.
+ * Selects the tables that must be equal in two stores at the same block with the same history window. It
+ * omits `meta` (commit sequence and fork-choice state), side-chain frames, and code, which undone blocks
+ * leave behind.
  */
 export function comparable(dump: Dump): Omit<Dump, 'meta' | 'side' | 'code'> {
   const { meta: _meta, side: _side, code: _code, ...same } = dump

@@ -1,4 +1,4 @@
-/** A store whose process is killed between two of its transactions. */
+/** Test helper that simulates a process being killed between two store transactions. */
 import type { KeyValue } from '#io/storage/key-value.ts'
 
 export class Killed extends Error {}

@@ -1,4 +1,5 @@
+/** A merge policy with small limits, for tests. */
 import type { MergePolicy } from '#store/diff-layers/limits.ts'
 
-/** So that short chains merge, and kills and reorganisations meet a merge that is half done. */
+/** Makes even short chains merge, so that kills and reorgs hit a merge in progress. */
 export const EAGER_MERGES: MergePolicy = { runBlocks: 2, blocksMax: 5, changesMax: 1_000, stepChanges: 6 }

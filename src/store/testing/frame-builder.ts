@@ -1,7 +1,7 @@
 /**
- * Builds synthetic chains of frames for tests. Links, hashes, numbers and columns are consistent. The blocks
- * were never executed, so the roots in their headers are meaningless. Siblings differ in `extra`; a fork
- * begins with an explicit parent.
+ * Builds synthetic chains of frames for tests. Parent hashes, block hashes, numbers and delta columns are
+ * consistent. The blocks are never executed, so the roots in their headers are meaningless. To build a fork,
+ * pass an explicit `parent` and a different `extra`.
  */
 import type { Address, BlockHash } from '#chain/block/block-ref.ts'
 import { logsBloom } from '#chain/transaction/bloom.ts'
@@ -44,16 +44,17 @@ export interface NextBlock {
 export interface ChainBuilder {
   readonly genesis: Genesis
   readonly identity: StoreIdentity
-  /** Builds a frame on top of `parent`. The caller gives the changes of its delta. */
+  /** Builds a frame on top of `parent`, with the state changes that the caller supplies. */
   next(block?: NextBlock): Frame
 }
 
 export interface FirstBlock extends Partial<Pick<Genesis, 'accounts' | 'slots' | 'codes'>> {
-  /** Not 0 in tests that cross a boundary between block ranges in the store. */
+  /** The first block's number. Tests set it to cross a boundary between block ranges in the store. */
   readonly number?: number
   readonly stateRoot?: Uint8Array
 }
 
+/** Creates a builder for a synthetic chain whose genesis has the given state. */
 export function createChainBuilder(state: FirstBlock = {}): ChainBuilder {
   const genesis: Genesis = {
     config: {
@@ -173,7 +174,7 @@ function makeTransaction(number: number, index: number, extra: string): Transact
   )
 }
 
-/** An address that ends in the bytes of `n`. */
+/** Returns the address whose big-endian value is `n`. */
 export function makeAddress(n: number): Address {
   return bigintTo(BigInt(n), 20)
 }

@@ -1,7 +1,7 @@
 /**
- * A KeyValue in memory. Each table is a list of small sorted chunks that never change after their commit, so
- * a snapshot is only a reference. The next call overwrites a returned value, like LMDB's shared buffer. Tests
- * therefore find callers that keep a value too long.
+ * An in-memory `KeyValue` for tests. Each table is a list of small sorted chunks that are immutable once
+ * committed, so a snapshot is just a reference. Like LMDB's shared buffer, a returned value is overwritten by
+ * the next call, so tests catch callers that hold on to one.
  */
 import { assert } from '#lib/assert.ts'
 import { compareBytes } from '#lib/bytes.ts'
@@ -14,17 +14,18 @@ const POISON = 0xee
 type Chunk = readonly Row[]
 type Tables = ReadonlyMap<Table, readonly Chunk[]>
 
+/** Creates an empty in-memory `KeyValue` with the same size limits and snapshot isolation as LMDB. */
 export function memoryKeyValue(): KeyValue {
   let committed: Tables = new Map()
   let writing = false
   let closed = false
   return {
     read() {
-      assert(!closed, 'a closed store is not read')
+      assert(!closed, 'a closed store must not be read')
       return new MemoryRead(committed)
     },
     write(change) {
-      assert(!closed && !writing, 'one write transaction at a time, on an open store')
+      assert(!closed && !writing, 'the store must be open and have no other write transaction')
       writing = true
       try {
         const tx = new MemoryWrite(committed)
@@ -37,7 +38,7 @@ export function memoryKeyValue(): KeyValue {
       }
     },
     clear(table) {
-      assert(!closed && !writing, 'one write transaction at a time, on an open store')
+      assert(!closed && !writing, 'the store must be open and have no other write transaction')
       committed = new Map([...committed].filter(([name]) => name !== table))
     },
     bytes(table) {
@@ -101,8 +102,11 @@ class MemoryRead implements ReadTx {
 
   /** Overwrites the values that the previous call returned. */
   called(key?: Uint8Array): void {
-    assert(!this.#ended, 'a transaction is not used after its end')
-    assert(key === undefined || (key.length > 0 && key.length <= KEY_BYTES_MAX), 'a key has 1 to 480 bytes')
+    assert(!this.#ended, 'a transaction must not be used after it has ended')
+    assert(
+      key === undefined || (key.length > 0 && key.length <= KEY_BYTES_MAX),
+      'a key must have 1 to 480 bytes',
+    )
     for (const bytes of this.#lent) bytes.fill(POISON)
     this.#lent = []
   }
@@ -128,8 +132,8 @@ class MemoryWrite extends MemoryRead implements WriteTx {
   readonly #ownTables = new Map<Table, Chunk[]>()
 
   put(table: Table, key: Uint8Array, value: Uint8Array): void {
-    assert(value.length <= VALUE_BYTES_MAX, 'a value has at most 1.9 KB')
-    const row = { key: key.slice(), value: value.slice() } // the arguments may be lent bytes
+    assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 1.9 KB')
+    const row = { key: key.slice(), value: value.slice() } // copy first: the arguments may be buffers that `called` overwrites
     this.called(row.key)
     const { chunk, index, at } = this.#openChunk(table, row.key)
     const found = compareBytes(chunk[at]?.key ?? new Uint8Array(), row.key) === 0

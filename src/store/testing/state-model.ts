@@ -1,7 +1,7 @@
 /**
- * The store's slow twin. It keeps the whole state after every block and computes a delta by comparing two
- * states. Random commands run on both the store and the twin, and all readable data is compared after each
- * command.
+ * A reference model for property tests of the store. The model keeps the full state after every block and
+ * computes a delta by comparing two states. Random commands run against both the store and the model, and all
+ * readable data is compared after each command.
  */
 import assert from 'node:assert/strict'
 import fc from 'fast-check'

@@ -1,4 +1,4 @@
-/** Compression that changes nothing, for tests and the simulation. */
+/** A no-op `Compress` implementation for tests and the simulation. */
 import { Fault } from '#lib/fault.ts'
 import type { Compress } from '#io/compress.ts'
 

@@ -1,4 +1,6 @@
-/** Small complete states for tests of the trie, and chains between them with correct deltas and roots. */
+/**
+ * Fixtures for trie tests: small world states, and chains between them with correct deltas and state roots.
+ */
 import fc from 'fast-check'
 import type { AccountChange, SlotChange } from '#chain/delta/delta.ts'
 import { stateRoot } from '#chain/block/roots.ts'
@@ -60,7 +62,7 @@ export const rootOf = (world: World): Uint8Array => {
   return stateRoot(accounts, slots)
 }
 
-/** The canonical delta, including `cleared`. */
+/** Computes the canonical delta between two states, including `cleared`. */
 export function difference(before: World, next: World) {
   const accounts: AccountChange[] = []
   const slots: SlotChange[] = []

@@ -51,7 +51,7 @@ function begin(kv: KeyValue) {
   return { builder, store }
 }
 
-test('each root is that of the whole state: at the head, in the past and on a branch', () => {
+test('the trie root matches the full state at the head, at past blocks and on a side chain', () => {
   let beside = 0
   fc.assert(
     fc.property(fc.array(step, { maxLength: 24 }), (steps) => {
@@ -100,17 +100,17 @@ test('each root is that of the whole state: at the head, in the past and on a br
         if (number <= historyFrom || snapshot.numberOf(parentHash) !== number - 1) continue
         const proofs = branchSnapshot(snapshot, [made]).proofsAt(number)
         assert.ok(proofs)
-        assert.equal(toHex(proofs.stateRoot()), toHex(rootOf(world)), `block ${number} beside the chain`)
+        assert.equal(toHex(proofs.stateRoot()), toHex(rootOf(world)), `side-chain block ${number}`)
         for (const [who, address] of ADDRESSES.entries()) proves(world, who, address, proofs)
         beside++
       }
     }),
     { numRuns: 30 },
   )
-  assert.ok(beside > 5, `${beside} blocks beside the chain`)
+  assert.ok(beside > 5, `only ${beside} side-chain blocks were checked`)
 })
 
-test('all proofs stay right while references move to their own rows, and pruning removes these', () => {
+test('proofs stay valid while references move to trieHistory, and pruning removes those rows', () => {
   const BLOCKS = 300
   const FINAL = 10
   const kv = memoryKeyValue()
@@ -169,7 +169,7 @@ test('all proofs stay right while references move to their own rows, and pruning
   assert.deepEqual(dumpTables(kv).trieHistory, [], 'pruning removes all rows')
 })
 
-/** The block whose rows of changes have moved only in part. */
+/** Returns the block whose change set has only partly moved, if there is one. */
 function halfMoved(kv: KeyValue): number | undefined {
   const tx = kv.read()
   try {
@@ -221,10 +221,10 @@ function trieRows(kv: KeyValue): string {
   return JSON.stringify({ trie, trieHistory, trieChanges })
 }
 
-/** Only the trie's own rows, because the history may already be pruned. */
+/** Selects only the rows of the `trie` table, because the history may already be pruned. */
 const latest = (rows: string): string => JSON.stringify(JSON.parse(rows).trie)
 
-test('a block whose delta does not match its header changes nothing, and the error has both roots', () => {
+test('apply rolls back a block whose delta does not match its state root, and reports both roots', () => {
   const kv = memoryKeyValue()
   const { builder, store } = begin(kv)
   const world = after(genesisWorld, [{ who: 20, balance: 3, slots: [[1, 1]] }])
@@ -241,7 +241,7 @@ test('a block whose delta does not match its header changes nothing, and the err
   assert.equal(JSON.stringify(dumpTables(kv)), before)
 })
 
-test('opening a store that was created without a trie does not add one', () => {
+test('a trie cannot be added to a store that was created without one', () => {
   const kv = memoryKeyValue()
   const builder = worldBuilder()
   const plain = openStore(kv, { compress: stored })

@@ -1,6 +1,7 @@
 /**
- * The state trie in the store. `trie` has the rows of the latest state (chain/trie/rows.ts). `trieChanges`
- * has the previous references of each block's changes (`layers.ts`). Undo restores them without hashing.
+ * Updates the stored state trie block by block. The `trie` table holds the rows of the latest state
+ * (chain/trie/rows.ts), and `trieChanges` holds the references that each block replaced (change-sets.ts).
+ * Undo restores these without hashing.
  */
 import type { Delta } from '#chain/delta/delta.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -57,7 +58,7 @@ export function stateRootOf(tx: Pick<ReadTx, 'get'>): Uint8Array {
 /** Restores the trie from before block `number`, the head, and removes the block's changes. */
 export function undoInTrie(tx: WriteTx, number: number): void {
   for (let row = firstLayerRow(tx, number); row?.block === number; row = layerRowAfter(tx, row.key)) {
-    assert(row.kind === WHOLE, 'a block that can be undone is not final, so its references have not moved')
+    assert(row.kind === WHOLE, 'the trie changes of an unfinalized block must not have moved to trieHistory')
     for (const entry of row.entries) putBack(tx, entry)
     tx.remove('trieChanges', row.key)
   }
@@ -79,8 +80,8 @@ function putBack(tx: WriteTx, entry: Entry): void {
 }
 
 /**
- * Moves the previous references of old blocks to rows of `trieHistory`, up to the end of the stretch that is
- * being filled. Each call writes about `rowsMax` rows. Returns the block below which this is done.
+ * Moves the previous references of old blocks to rows of `trieHistory`, up to the end of the segment that is
+ * being filled. Each call writes about `rowsMax` rows. Returns the block below which the move is complete.
  */
 export function keyLayers(tx: WriteTx, widening: Widening, rowsMax: number): number {
   const end = keyedTo(widening)
@@ -105,10 +106,10 @@ function keyRow(tx: WriteTx, row: LayerRow): number {
   return rows
 }
 
-/** The level at which moved references are written: the stretch that is being filled. */
+/** The level at which moved references are written: that of the segment being filled. */
 export const KEYED_LEVEL = 1
 
-/** The positions that a row of `trieChanges` has moved to `trieHistory`. */
+/** Lists the positions that a row of `trieChanges` has moved to `trieHistory`. */
 export function keyedPositions(value: Uint8Array): Uint8Array[] {
   if (value[0] !== KEYED) return []
   return readLayerRow(value.slice()).entries.flatMap((entry) =>

@@ -1,6 +1,6 @@
 /**
- * Builds a state trie from the flat tables, in bounded transactions and with little memory. The trie's rows
- * depend only on the state, so the order of the leaves does not matter.
+ * Builds a state trie from the flat state tables, in bounded transactions and with little memory. The trie's
+ * rows depend only on the state, so leaves can be added in any order.
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import { ACCOUNTS, storageOwner, type TrieRows } from '#chain/trie/rows.ts'
@@ -13,7 +13,7 @@ import type { KeyValue, ReadTx } from '#io/storage/key-value.ts'
 import { latestState } from '#store/flat-state.ts'
 import { rowsWithoutHistory, stateRootOf } from './block-trie.ts'
 
-/** Limit of leaves in one transaction. Each leaf needs a few branch rows of its own. */
+/** Maximum leaves per transaction. Each leaf needs a few branch rows of its own. */
 const LEAVES_MAX = 8_000
 const ADDRESS_BYTES = 20
 
@@ -27,7 +27,10 @@ export function buildTrie(kv: KeyValue): Uint8Array {
   return rootIn(kv)
 }
 
-/** Builds the trie in another, empty store. `onLeaves` gets the number of newly added leaves. */
+/**
+ * Builds the trie in the empty store `scratch` and returns its root. `onLeaves` receives the number of newly
+ * added leaves.
+ */
 export function buildTrieApart(
   state: ReadTx,
   scratch: KeyValue,
@@ -115,6 +118,6 @@ function isOf(key: Uint8Array, address: Address): boolean {
 }
 
 function there(value: Uint8Array | undefined): Uint8Array {
-  assert(value !== undefined, 'the value of a leaf is in the flat state')
+  assert(value !== undefined, 'every trie leaf must have a value in the flat state')
   return value
 }

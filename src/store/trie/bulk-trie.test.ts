@@ -65,7 +65,7 @@ function atOnce(kv: KeyValue, builder: ReturnType<typeof worldBuilder>, frames: 
   bulk.finish(() => {})
 }
 
-test('a trie after a bulk run has the same rows as after applying the blocks one by one', () => {
+test('bulk apply produces the same trie rows as applying blocks one by one', () => {
   fc.assert(
     fc.property(histories, fc.nat(13), (history, some) => {
       const chain = chainOf(history)
@@ -82,7 +82,7 @@ test('a trie after a bulk run has the same rows as after applying the blocks one
   )
 })
 
-test('after a kill at any transaction, applying the same blocks and more gives the same store', () => {
+test('bulk apply recovers from a kill at any transaction when the same and later blocks are applied', () => {
   fc.assert(
     fc.property(histories, fc.double({ min: 0.3, max: 1, noNaN: true }), (history, part) => {
       const chain = chainOf(history)
@@ -109,7 +109,7 @@ test('after a kill at any transaction, applying the same blocks and more gives t
   )
 })
 
-test('with a wrong last root no state is written; in an incomplete store the error has both roots', () => {
+test('bulk apply writes no state if the last root is wrong, and reports both roots in an incomplete store', () => {
   const history = [1, 2, 3].map((balance): Edits => [{ who: 4, balance, slots: [[1, balance % 2]] }])
   const { builder, frames } = chainOf(history, 2)
   const kv = memoryKeyValue()
@@ -123,7 +123,7 @@ test('with a wrong last root no state is written; in an incomplete store the err
   store.commit((writer) => writer.setCatchingUpTo(frames.at(-1)?.block.header.number))
   const again = store.bulk()
   for (const frame of frames) again.add(blockRows(frame, stored))
-  assert.ok(again.provesRoot(), 'its root is not known yet')
+  assert.ok(again.provesRoot(), 'verifyRoot must pass while the root is still unknown')
   assert.throws(
     () => again.finish(() => {}),
     (thrown) =>

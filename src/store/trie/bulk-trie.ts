@@ -1,8 +1,9 @@
 /**
- * Updates the state trie for many blocks at once. States between these blocks are never read, and the root of
- * the last block proves the final state. An error that a later delta overwrote has no effect on that state.
- * So the trie is updated once, in memory, with the last value of each key. Its root is compared with the last
- * header before anything is written.
+ * Updates the state trie for a bulk run of many blocks. The trie is updated once, in memory, with the last
+ * value of each key, and its root is compared with the last header before anything is written.
+ *
+ * This is safe because the intermediate states are never read and the last root proves the resulting state. A
+ * wrong value that a later delta overwrote has no effect on that state.
  */
 import { zeroAccountColumns } from '#chain/delta/delta-builder.ts'
 import type { Delta } from '#chain/delta/delta.ts'
@@ -16,7 +17,7 @@ import type { LatestValue } from '#store/bulk/latest-values.ts'
 import { decodeAccount, decodeSlot } from '#store/rows/rows.ts'
 import { buildTrie } from './build.ts'
 
-/** Limit of rows in one transaction, because LMDB's list of dirty pages is bounded. */
+/** Maximum rows per transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 20_000
 
 /** The last value of each key in its stored form, without slots that were wiped later. */
@@ -61,12 +62,15 @@ function rowsOver(tx: ReadTx, staged: Map<string, StagedRow>): TrieRows {
   }
 }
 
-/** Bytes as a key for a Map. This is faster than hex. */
+/** Converts bytes to a string for use as a Map key, which is faster than hex. */
 function textOf(bytes: Uint8Array): string {
   return String.fromCharCode.apply(null, bytes as unknown as number[])
 }
 
-/** The state after `latest`, for values of the leaves that exist then. Others are never read. */
+/**
+ * Returns a view of the state after `latest`. It is valid only for leaves that exist in that state, and no
+ * others are read.
+ */
 function viewAfter({ accounts, slots }: Latest, before: StateView): Pick<StateView, 'account' | 'slot'> {
   const valuesOf = (latest: readonly LatestValue[]): Map<string, Uint8Array> =>
     new Map(latest.map(({ key, value }) => [textOf(key), value]))

@@ -44,17 +44,17 @@ function check(kv: KeyValue): { verdict: Verdict; told: number } {
   return { verdict, told }
 }
 
-test('the check accepts a correct store, with and without a trie', () => {
+test('checkState accepts a correct store, with and without a trie', () => {
   for (const trie of [true, false]) {
     const { verdict, told } = check(makeStore(trie))
     assert.ok(verdict.kind === 'equal')
     assert.equal(toHex(verdict.root), toHex(stateRoot(accounts, slots)))
     assert.deepEqual([verdict.accounts, verdict.slots], [300, 900])
-    assert.ok(told >= 1_000, 'progress is told on the way')
+    assert.ok(told >= 1_000, 'progress must be reported during the check')
   }
 })
 
-test('the check names a changed slot or account, and a key that only one side has', () => {
+test('checkState identifies a changed, missing or extra slot or account', () => {
   const slotKey = concatBytes(makeAddress(3), word(2))
   const damages: [string, (kv: KeyValue) => void, RegExp][] = [
     [
@@ -63,7 +63,7 @@ test('the check names a changed slot or account, and a key that only one side ha
       /^0x0+2 in the storage of 0x0+3$/,
     ],
     [
-      'a slot that is gone',
+      'a missing slot',
       (kv) => kv.write((tx) => void tx.remove('storage', slotKey)),
       /^0x0+2 in the storage of 0x0+3$/,
     ],
@@ -93,7 +93,7 @@ test('the check names a changed slot or account, and a key that only one side ha
   }
 })
 
-test('without a trie, a changed value is detected by the root, and the result has both roots', () => {
+test('checkState without a trie detects a changed value by the root, and reports both roots', () => {
   const kv = makeStore(false)
   kv.write((tx) => tx.put('accounts', makeAddress(9), Uint8Array.of(1, 1, 77)))
   const { verdict } = check(kv)

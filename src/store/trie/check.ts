@@ -1,7 +1,7 @@
 /**
- * Recomputes the state root from the flat state and compares it with the store. If the store has a state
- * trie, every row is checked, and the result names the key of the first difference. Otherwise a temporary
- * trie is built. Only the branches of one path are held in memory.
+ * Store integrity check: recomputes the state root from the flat state and compares it with the head's
+ * header. If the store has a state trie, every trie row is checked and the result identifies the first key
+ * that differs. Otherwise a temporary trie is built. Only the branches of one path are held in memory.
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -51,13 +51,18 @@ export interface CheckParts {
 /** Number of leaves between two progress reports. */
 const TOLD_EVERY = 1_000
 
-/** The store must not be written during the check. */
+/**
+ * Verifies the flat state, and the trie if there is one, against the head's state root. The store must have
+ * no diff layers, and must not be written during the check.
+ *
+ * @returns `equal` with the account and slot counts, or `differs` with the first difference
+ */
 export function checkState(tx: ReadTx, { scratch, onProgress }: CheckParts): Verdict {
   const {
     heads: { head },
     waiting,
   } = readStatus(tx)
-  assert(waiting.blocks === 0, 'a store is settled before it is checked')
+  assert(waiting.blocks === 0, 'diff layers must be flushed before a store is checked')
   const header = readHeader(tx, head.number)
   const [accounts, slots] = [countRows(tx, 'accounts'), countRows(tx, 'storage')]
   const of = accounts + slots
@@ -187,7 +192,7 @@ interface TrieWalk {
   readonly path: Uint8Array
 }
 
-/** The first key of the flat state that is missing in the trie. */
+/** Finds the first key of the flat state that is missing from the trie. */
 function missing(tx: ReadTx): Difference {
   for (const table of ['accounts', 'storage'] as const) {
     const keys = keysOf(tx, table)
@@ -204,7 +209,9 @@ function missing(tx: ReadTx): Difference {
   return { what: 'the number of leaves', expected: 'as in the flat state', computed: 'another' }
 }
 
-/** Seeks again after each key, because reads of the caller may move the cursor. */
+/**
+ * Yields the keys of a table. It seeks again after each key, because the caller's reads may move the cursor.
+ */
 function* keysOf(tx: ReadTx, table: 'accounts' | 'storage'): Generator<Uint8Array, void, undefined> {
   for (let row = tx.seek(table, new Uint8Array(1)); row !== undefined; ) {
     const key = row.key.slice()

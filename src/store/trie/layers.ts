@@ -1,13 +1,15 @@
 /**
- * Stores the previous references of the trie for each block, in the block's own rows of `trieChanges`. The
- * rows are written in order, and pruning a block deletes them. A row is `kind 1 ‖ entries` under the key
- * `block 4 ‖ key of its last entry`. Its entries are sorted by the keys of the trie's rows, so one search
- * finds a block's entry for a trie row. An entry is `length 1 ‖ key ‖ bits of the changed references 2 ‖ bits
- * of those that existed 2 ‖ previous references`.
+ * Trie change sets: for each block, the trie references that it replaced. They are stored in the block's own
+ * rows of `trieChanges`, which are written in order and deleted when the block is pruned. Entries are sorted
+ * by trie row key, so one seek finds a block's entry for a trie row.
  *
- * A reader goes through the blocks one by one, and an archive has very many. With a long history, the
- * references of old blocks therefore move to `trieHistory`, one row each, and `stretches.ts` moves them
- * further. The rows here then only list the moved references, so that they can be pruned.
+ *   row key = block 4 ‖ key of its last entry
+ *   row     = kind 1 ‖ entries
+ *   entry   = length 1 ‖ key ‖ mask of changed references 2 ‖ mask of those that existed 2 ‖ old references
+ *
+ * A reader scans the blocks one by one, and an archive has very many. With a long history, the references of
+ * old blocks therefore move to `trieHistory`, one row each, where history/segments.ts compacts them further.
+ * The rows here then only list the moved references, so that these can be pruned.
  */
 import { type Reference, referenceBytes } from '#chain/trie/reference.ts'
 import { assert } from '#lib/assert.ts'
@@ -16,7 +18,10 @@ import type { ReadTx, Row, WriteTx } from '#io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
 import { PART_BYTES } from '#store/parts.ts'
 
-/** Kinds of rows. A whole row contains the previous references; for a keyed row they are in `trieHistory`. */
+/**
+ * Row kinds. An inline row contains the previous references, whereas those of a keyed row are in
+ * `trieHistory`.
+ */
 export const WHOLE = 0
 export const KEYED = 1
 
@@ -26,7 +31,7 @@ const FIRST_CAPACITY = 65_536
 export interface Entry {
   /** The key of the trie's row. */
   readonly key: Uint8Array
-  /** Bits of the changed references; 1 for a root's row. */
+  /** Bitmask of the changed references, by nibble. It is 1 for a root's row. */
   readonly nibbles: number
   /** The previous references by ascending nibble; undefined where there was none. */
   readonly before: readonly (Reference | undefined)[]
@@ -132,7 +137,11 @@ function writeEntry(out: Uint8Array, start: number, { key, nibbles, before }: En
   out[masksAt + 3] = there
 }
 
-/** @param entries encoded, in ascending order of keys */
+/**
+ * Writes the change set of a block.
+ *
+ * @param entries encoded entries, in ascending key order
+ */
 function writeRows(tx: WriteTx, block: number, entries: readonly Uint8Array[]): void {
   const row = new Uint8Array(PART_BYTES)
   row[0] = WHOLE
@@ -144,7 +153,7 @@ function writeRows(tx: WriteTx, block: number, entries: readonly Uint8Array[]): 
   }
   for (const entry of entries) {
     if (length + entry.length > PART_BYTES) end()
-    assert(length + entry.length <= PART_BYTES, 'the changes of a block in one branch fit in a row')
+    assert(length + entry.length <= PART_BYTES, 'the changes of one block to one branch must fit in a row')
     row.set(entry, length)
     length += entry.length
     last = entry
@@ -181,7 +190,7 @@ function readEntry(bytes: Uint8Array, start: number, kind: number): { entry: Ent
     if (there & (1 << nibble)) at += referenceBytes(bytes, at)
     before.push(at === from ? undefined : bytes.slice(from, at))
   }
-  assert(at <= bytes.length, 'a row of changes contains whole entries')
+  assert(at <= bytes.length, 'a trieChanges row must contain only complete entries')
   return { entry: { key: bytes.slice(start + 1, keyEnd), nibbles, before }, end: at }
 }
 
@@ -193,7 +202,7 @@ export interface LayerRow {
   readonly entries: readonly Entry[]
 }
 
-/** The first row at or after block `from`, copied. */
+/** Returns a copy of the first row at or after block `from`. */
 export function firstLayerRow(tx: Pick<ReadTx, 'seek'>, from: number): LayerRow | undefined {
   return copied(tx.seek('trieChanges', u32(from)))
 }
@@ -208,7 +217,7 @@ function copied(row: Row | undefined): LayerRow | undefined {
 
 export function readLayerRow(value: Uint8Array): Pick<LayerRow, 'kind' | 'entries'> {
   const kind = value[0] as number
-  assert(kind === WHOLE || kind === KEYED, 'a row of changes is whole or keyed')
+  assert(kind === WHOLE || kind === KEYED, 'a trieChanges row must be inline or keyed')
   const entries: Entry[] = []
   for (let at = 1; at < value.length; ) {
     const { entry, end } = readEntry(value, at, kind)
@@ -224,7 +233,7 @@ export function putKeyedRow(tx: WriteTx, { key, entries }: LayerRow): void {
   tx.put('trieChanges', key, concatBytes(Uint8Array.of(KEYED), ...names))
 }
 
-/** A block's entry for a row of the trie; undefined where the block did not change the row. */
+/** Finds a block's entry for a trie row, or returns undefined if the block did not change that row. */
 export function findEntry(
   tx: Pick<ReadTx, 'seek'>,
   block: number,

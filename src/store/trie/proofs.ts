@@ -1,7 +1,7 @@
 /**
- * Proofs of the state after any block within the horizon. A reference at block B is the previous value saved
- * by the first later block that changed it. If no block did, the current rows have it. Previous values are in
- * the blocks' layers, or in `trieHistory` for old blocks of a long history.
+ * Generates Merkle proofs for any block within the state history window. A trie reference at block B is the
+ * previous value saved by the first later block that changed it or, if no block did, the value in the current
+ * rows. Previous values are in the blocks' change sets, or in `trieHistory` for old blocks of a long history.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -33,7 +33,7 @@ export interface StateProofs {
   stateRoot(): Uint8Array
   /** RLP of the nodes from the root down to the account, or to the node that proves its absence. */
   account(address: Address): Uint8Array[]
-  /** Of the account's storage; of an empty trie where there is none. 32 bytes. */
+  /** Returns the account's 32-byte storage root, which is the empty trie's root if it has no storage. */
   storageRoot(address: Address): Uint8Array
   slot(address: Address, slot: Hash32): Uint8Array[]
 }
@@ -42,12 +42,17 @@ type Reads = Pick<ReadTx, 'get' | 'seek'>
 
 interface Place {
   readonly number: number
-  /** The last block of the tables. */
+  /** The last block whose changes are in the tables. */
   readonly head: number
   readonly widening: Widening
 }
 
-/** @param rows of the trie after a block @param view the state after it */
+/**
+ * Creates the proof generator for one block.
+ *
+ * @param rows the trie rows after the block
+ * @param view the state after the block
+ */
 export function proofsOf(rows: TrieReader, view: StateView): StateProofs {
   const storageRoot = (address: Address): Uint8Array => trieRootOf(rows, storageOwner(address))
   const rootOf = (owner: Owner): Reference | undefined => rows.get(rootKey(owner))?.slice()
@@ -64,7 +69,7 @@ export function proofsOf(rows: TrieReader, view: StateView): StateProofs {
     branch: (path, depth) => branchOf(ACCOUNTS, path, depth),
     valueOf(address) {
       const value = accountLeaf(view, address, storageRoot)
-      assert(value !== undefined, 'a leaf of the accounts has its account')
+      assert(value !== undefined, 'every account leaf must have an account in the flat state')
       return value
     },
   }
@@ -81,7 +86,7 @@ export function proofsOf(rows: TrieReader, view: StateView): StateProofs {
           const word = new Uint8Array(32)
           view.slot(address, key, word)
           const value = slotLeaf(word)
-          assert(value !== undefined, 'a leaf of a storage has its slot')
+          assert(value !== undefined, 'every storage leaf must have a slot in the flat state')
           return value
         },
       }
@@ -90,7 +95,11 @@ export function proofsOf(rows: TrieReader, view: StateView): StateProofs {
   }
 }
 
-/** The rows as they were after the place's block. @param pace asked at each block above it that is looked at */
+/**
+ * Returns the trie rows as they were after block `position.number`.
+ *
+ * @param pace called for each later block that is searched
+ */
 export function trieAt(tx: Reads, place: Place, pace: Pace = unpaced): TrieReader {
   if (place.number === place.head) return trieReader(tx)
   return {
@@ -108,8 +117,8 @@ export function trieAt(tx: Reads, place: Place, pace: Pace = unpaced): TrieReade
 }
 
 /**
- * Each reference has its value from before the first change after `place`, or its latest value if it has not
- * changed.
+ * Resolves the references of a trie row at `position`: each has the value from before its first later change,
+ * or its latest value if it has not changed.
  */
 function referencesAt(
   tx: Reads,
@@ -145,9 +154,12 @@ function referencesAt(
   return found
 }
 
-/** Of a block whose references have moved, but not yet those of all blocks below it. */
+/**
+ * Reads a previous reference from `trieHistory`, for a block that has moved there although `keyed` has not
+ * passed it yet.
+ */
 function keyedBefore(tx: Reads, position: Uint8Array, block: number): Uint8Array {
   const before = tx.get('trieHistory', historyKey(position, block, KEYED_LEVEL))
-  assert(before !== undefined, 'a reference that has moved has its row')
+  assert(before !== undefined, 'a moved reference must have a row in trieHistory')
   return before.slice()
 }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { openLineFile } from './line-file.ts'
 
-test('only the owner may read a file of lines, before and after it is rotated', async (t) => {
+test('openLineFile keeps the file owner-only, before and after rotation', async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-lines-'))
   // A strict umask would hide a wrong mode.
   const umask = process.umask(0)

@@ -1,6 +1,6 @@
 /**
- * Appends lines to a file, in batches and off the thread: a slow or full disk loses lines and delays no caller. The file
- * is opened for each batch, so a program that rotates logs needs no signal.
+ * Appends lines to a file asynchronously and in batches. A slow or full disk drops lines instead of delaying
+ * the caller. The file is reopened for each batch, so external log rotation needs no signal.
  */
 import { appendFile, rename, stat } from 'node:fs/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -10,14 +10,18 @@ const BATCH_MS = 50
 const OWNER_ONLY = { mode: 0o600 }
 
 export interface LineFileOptions {
-  /** A longer file is renamed to PATH.1. */
+  /** A larger file is rotated to PATH.1. */
   readonly bytesMax: number
   readonly queuedBytesMax: number
   readonly written: () => void
   readonly lost: (lines: number, cause: unknown) => void
 }
 
-/** @throws Fault disk/failed where the file cannot be written at the start */
+/**
+ * Opens a file for batched appends, and creates it with mode 0600 if it is missing.
+ *
+ * @throws Fault disk/failed if the file is not writable
+ */
 export async function openLineFile(
   path: string,
   { bytesMax, queuedBytesMax, written, lost }: LineFileOptions,
@@ -29,7 +33,7 @@ export async function openLineFile(
   let queuedBytes = 0
   let writing: Promise<void> | undefined
   const write = async (lines: readonly string[]): Promise<void> => {
-    const before = await stat(path).catch(() => undefined) // another program has moved it
+    const before = await stat(path).catch(() => undefined) // another program may have moved it
     if (before?.isFile() && before.size >= bytesMax) await rename(path, `${path}.1`)
     await appendFile(path, lines.join(''), OWNER_ONLY)
   }
@@ -43,7 +47,7 @@ export async function openLineFile(
     writing = undefined
   }
   return {
-    /** @param line with its line feed */
+    /** Queues a line, which must include its line feed. */
     append(line: string): void {
       if (queuedBytes + line.length > queuedBytesMax) return lost(1, 'the disk is too slow')
       queue.push(line)

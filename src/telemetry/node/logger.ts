@@ -1,6 +1,6 @@
 /**
- * Log lines on standard error: readable text on a terminal, one JSON object a line elsewhere. Writes are
- * synchronous, so that a crash loses no line.
+ * The Logger implementation on standard error: readable text for a terminal, or one JSON object per line.
+ * Writes are synchronous, so that a crash loses no line.
  */
 import { writeSync } from 'node:fs'
 import type { Fields, Logger } from '#io/logger.ts'
@@ -19,6 +19,11 @@ const PLAIN = '\u001b[0m'
 /** Removes what is left of the status line of `drover dev`, which log lines overwrite. */
 const CLEAR_REST = '\u001b[K'
 
+/**
+ * Creates a logger that writes lines of `level` and above in the given format.
+ *
+ * @param options.write replaces standard error as the destination
+ */
 export function createLogger(options: {
   readonly level: LogLevel
   readonly format: LogFormat
@@ -59,7 +64,7 @@ function peopleLine(level: LogLevel, message: string, fields: Fields): string {
   return `${time} ${COLOURS[level]}${level.padEnd(5)}${PLAIN} ${message}${pairs.length === 0 ? '' : `  ${pairs.join(' ')}`}${CLEAR_REST}\n`
 }
 
-/** In quotes if it has spaces, so that fields can be told apart. */
+/** Quotes a value that contains spaces, so that fields stay distinguishable. */
 function quoted(value: string): string {
   return value.includes(' ') ? `"${value}"` : value
 }

@@ -1,6 +1,6 @@
 /**
- * Runs the Containerfile with buildah, as root, and starts a feed host and a gateway from the image. No registry of
- * images is asked: the base is made of this machine's Node, npm and shell.
+ * Builds the Containerfile with buildah, as root, and starts a feed host and a gateway from the image. No
+ * image registry is contacted: the base image is assembled from this machine's Node, npm and shell.
  */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
@@ -40,7 +40,7 @@ export async function buildAndStartImage(dir: string): Promise<void> {
   try {
     const live = await waitFor('the gateway', WAIT_MS, () => fetch(`http://127.0.0.1:${port}/live`))
     assert.equal(live.status, 200)
-    // As `kubectl exec` starts it.
+    // Run the command as `kubectl exec` would.
     const inspect = ['run', CHROOT, container, '--', 'drover', 'feed', 'inspect', `--feed=${feed}`]
     await waitFor('the feed host', WAIT_MS, () => buildah(...inspect))
   } finally {
@@ -49,7 +49,9 @@ export async function buildAndStartImage(dir: string): Promise<void> {
   }
 }
 
-/** Returns the variables of the base, by which its npm reaches the same registry as this machine's. */
+/**
+ * Fills the base image, and returns the environment variables that point its npm at this machine's registry.
+ */
 function fillBase(root: string): string[] {
   const copy = (from: string, to = from): void =>
     cpSync(from, join(root, to), { recursive: true, dereference: true })
@@ -59,7 +61,7 @@ function fillBase(root: string): string[] {
       return run('ldd', program).match(/\/\S+/g) ?? []
     },
   )
-  // Addons also need librt, which lies beside libc.
+  // Addons also need librt, which is in the same directory as libc.
   const librt = libraries.map((library) => library.replace('libc.so.6', 'librt.so.1'))
   for (const library of new Set([...libraries, ...librt])) copy(library)
   copy(join(realpathSync(run('sh', '-c', 'command -v npm')), '..', '..'), '/opt/npm')

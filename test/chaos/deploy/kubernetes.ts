@@ -1,4 +1,7 @@
-/** The manifests without a kubelet: a real API server validates them, and their command lines run on loopback. */
+/**
+ * Tests the Kubernetes manifests without a kubelet: a real API server validates them, and their command lines
+ * run on loopback.
+ */
 import { execFileSync, spawn } from 'node:child_process'
 import { generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
@@ -15,7 +18,10 @@ import { ROOT } from '#tools/release/bundle.ts'
 
 const WAIT_MS = 180_000
 
-/** Unknown fields are errors, and so is a pod that the standard `restricted` would refuse. */
+/**
+ * Applies the manifests. Unknown fields are errors, and so is a pod that violates the `restricted` Pod
+ * Security Standard.
+ */
 export async function applyManifests(dir: string): Promise<void> {
   await using etcd = await startControlRig('etcd', {
     flags: ['--election-timeout=2000', '--heartbeat-interval=200'],
@@ -69,7 +75,10 @@ export async function applyManifests(dir: string): Promise<void> {
   }
 }
 
-/** Each pod gets an address of its own. All must become ready, and each gateway must follow the client. */
+/**
+ * Runs each pod's command on its own address. All must become ready, and each gateway must follow the
+ * execution client.
+ */
 export async function runPods(dir: string): Promise<void> {
   await using stack = new AsyncDisposableStack()
   const anvil = stack.adopt(await Anvil.plain('--block-time', '2'), (it) => it.stop())

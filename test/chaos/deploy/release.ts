@@ -1,4 +1,7 @@
-/** Makes the files of a release from the present commit, and reads them as their receiver would. */
+/**
+ * Builds the release artifacts from the current commit, and inspects them as someone who downloads them
+ * would.
+ */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -31,7 +34,7 @@ export function makeRelease(dir: string): void {
   const { components } = JSON.parse(String(read(`${name}.cdx.json`))) as Bill
   const names = components.map((component) => component.name)
   for (const shipped of ['lmdb', 'revm-interpreter']) assert.ok(names.includes(shipped), `no ${shipped}`)
-  assert.ok(!names.includes('esbuild'), 'the bill names a development package')
+  assert.ok(!names.includes('esbuild'), 'the SBOM lists a development dependency')
   const licences = String(read('package', 'dist', 'third-party-licences.txt'))
   for (const crate of components.filter(({ purl }) => purl.startsWith('pkg:cargo/')))
     assert.ok(licences.includes(`\n${crate.name} `), `no licence of ${crate.name}`)

@@ -1,4 +1,7 @@
-/** One process of `npm run test:chaos -- overlay`: the production member on real sockets, without a role beside it. */
+/**
+ * Child process of `npm run test:chaos -- gossip`: runs the production gossip member on real sockets, without
+ * any other role, and executes commands that the parent sends over IPC.
+ */
 import { installCommittedCore } from '#cli/shared/core.ts'
 import { createPrng } from '#lib/prng.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -13,7 +16,7 @@ import { trending, trendOf } from '#gossip/membership/trending.ts'
 import { type Member, startMember } from '#gossip/member.ts'
 import { METHODS } from '#rpc/method-table.ts'
 
-/** Told whenever it changes. */
+/** The member's view of the cluster, sent to the parent whenever it changes. */
 export interface View {
   readonly alive: readonly string[]
   readonly failing: readonly string[]
@@ -28,7 +31,7 @@ const settingsAtMs: Record<string, number> = {}
 let aheadMs = 0
 let member: Member
 
-/** The same in all processes of a machine. */
+/** Reads a monotonic clock that all processes on the machine share. */
 const machineMs = (): number => Number(process.hrtime.bigint()) / 1e6
 const count = (name: string): number =>
   Number(new RegExp(`^drover_gossip_${name} (.*)`, 'm').exec(meter.render())?.[1])
@@ -44,7 +47,7 @@ const orders = {
     const card = {
       name: `${n}`,
       role: 'replica',
-      cluster: 'fire',
+      cluster: 'chaos',
       state: n % 2 === 0 ? 'whole' : undefined,
     } as const
     member = await startMember(
@@ -84,7 +87,7 @@ const orders = {
       trendOf({ methods: counted(Object.keys(METHODS)), contracts: counted(contracts) }),
     )
   },
-  /** Stops this process. When it goes on, its clocks show an hour more. */
+  /** Pauses this process with SIGSTOP. When it resumes, its clocks are one hour ahead. */
   sleep() {
     process.kill(process.pid, 'SIGSTOP')
     aheadMs += 3_600_000

@@ -1,4 +1,7 @@
-/** Starts member-process.ts, gives it orders, and keeps what it tells. */
+/**
+ * The parent's handle to a gossip member in a child process (member-process.ts): starts it, sends it
+ * commands, and keeps the latest view that it reported.
+ */
 import { type ChildProcess, fork } from 'node:child_process'
 import { join } from 'node:path'
 import { codeCacheFolder } from '#io/node/disk/own-temp-folder.ts'
@@ -9,7 +12,7 @@ export class Remote {
   readonly child: ChildProcess
   address = ''
   view: View = { alive: [], failing: [], trends: 0 }
-  /** All members that it has called failing. */
+  /** Every member that this one has ever reported as failing. */
   readonly accused = new Set<string>()
   readonly #asked: PromiseWithResolvers<unknown>[] = []
 
@@ -17,9 +20,7 @@ export class Remote {
     const env = { ...process.env, NODE_COMPILE_CACHE: codeCacheFolder() }
     this.n = n
     this.child = fork(join(import.meta.dirname, 'member-process.ts'), [`${n}`], { env })
-    this.child.on('exit', () =>
-      this.#asked.forEach(({ reject }) => reject(new Error(`member ${n} has ended`))),
-    )
+    this.child.on('exit', () => this.#asked.forEach(({ reject }) => reject(new Error(`member ${n} exited`))))
     this.child.on('message', (told: { view: View } | { id: number; result: unknown }) => {
       if ('id' in told) return this.#asked[told.id]?.resolve(told.result)
       this.view = told.view
@@ -36,7 +37,7 @@ export class Remote {
     return asked.promise as never
   }
 
-  /** True if these members, and no others, are alive in its eyes. */
+  /** Returns true if its view lists exactly these members as alive. */
   sees(members: readonly Remote[]): boolean {
     return (
       this.view.alive.length === members.length &&

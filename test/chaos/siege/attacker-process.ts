@@ -1,4 +1,7 @@
-/** Runs one attack at a time, at the lowest priority: a real attacker does not take the processor of its victim. */
+/**
+ * Child process of the `dos` chaos scenario. It runs one attack at a time at the lowest priority, because a
+ * real attacker does not share a CPU with its victim.
+ */
 import { setPriority } from 'node:os'
 import { ATTACKS, Attacker } from './attacks.ts'
 

@@ -1,6 +1,6 @@
 /**
- * Attacks on a gateway of this project, on loopback. Each has a fixed number of connections or a fixed rate of new
- * ones. On its connections it sends as fast as the gateway reads.
+ * The attacks of the `dos` chaos scenario, aimed at a local test gateway on loopback. Each uses a fixed
+ * number of connections or a fixed rate of new ones, and sends as fast as the gateway reads.
  */
 import { randomBytes } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
 import { clientFrame, OPCODE } from '#test/chaos/web-socket-frames.ts'
 
-/** A valid key with a small rate. */
+/** A valid API key with a low rate limit. */
 export const FREE_KEY = 'the-key-of-the-free-plan'
 export const CONNECTIONS_PER_SECOND = 2_000
 export const CALL = `{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["0x${'11'.repeat(20)}","latest"]}`
@@ -20,7 +20,7 @@ export function postHead(key: string, bodyBytes: number, more = ''): string {
 }
 
 export class Attacker {
-  /** Connections, and the first answer on each by its status. */
+  /** Counts of connections, and of the first response on each by HTTP status. */
   readonly counts: Record<string, number> = {}
   readonly #port: number
   readonly #open = new Set<Socket>()
@@ -65,7 +65,9 @@ export class Attacker {
   }
 }
 
-/** Each with the status that shows that it has met the gateway. */
+/**
+ * The attacks by name. `expectedStatus` is the HTTP status that proves that an attack reached the gateway.
+ */
 export const ATTACKS: Record<string, { readonly meets?: string; run(attacker: Attacker): Promise<void> }> = {
   'slow loris': {
     run: (attacker) =>
@@ -103,7 +105,7 @@ export const ATTACKS: Record<string, { readonly meets?: string; run(attacker: At
         socket.write(
           `GET /${FREE_KEY} HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${'A'.repeat(22)}==\r\n\r\n`,
         )
-        // Not at once: the first flood would take the units that the other connections need.
+        // Delayed, because the first flood would use up the rate-limit units that the other connections need.
         setTimeout(() => flood(socket, floods[opened++ % floods.length] as Buffer), 200)
       })
     },
@@ -124,7 +126,10 @@ function flood(socket: Socket, bytes: Buffer): void {
   send(socket, bytes, () => flood(socket, bytes))
 }
 
-/** In pieces: some kernels do not preempt a write, whatever its priority, and one of a megabyte takes milliseconds. */
+/**
+ * Writes in chunks: some kernels do not preempt a write whatever its priority, and writing a megabyte takes
+ * milliseconds.
+ */
 function send(socket: Socket, bytes: Buffer, done = (): void => {}): void {
   if (bytes.length === 0) return done()
   const rest = bytes.subarray(PIECE_BYTES)

@@ -30,7 +30,7 @@ export function runBlocks(
   return counts
 }
 
-/** @param codes by folder, as far as they have been read */
+/** Executes one recorded block. @param codes a cache of contract code, by directory */
 function judge(path: string, codes: Map<string, Codes>): Verdict {
   try {
     const dir = dirname(path)

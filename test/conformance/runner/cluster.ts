@@ -1,4 +1,4 @@
-/** Starts a cluster on a suite's own chain. */
+/** Starts a cluster on the chain of a conformance suite. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -19,7 +19,10 @@ export interface SuiteCluster {
   stop(): Promise<void>
 }
 
-/** A geth with the suite's chain, a master that follows it, a replica with a trie, and the gateway that is asked. */
+/**
+ * Starts geth on the suite's chain, a master that follows it, a replica with a trie, and the gateway under
+ * test.
+ */
 export async function startSuiteClusterOnGeth(suite: string): Promise<Pick<SuiteCluster, 'url' | 'stop'>> {
   const { node, stop: stopGeth } = await startGethOnSuite(suite)
   let cluster: Cluster | undefined
@@ -44,7 +47,10 @@ export async function startSuiteClusterOnGeth(suite: string): Promise<Pick<Suite
   }
 }
 
-/** Without an execution client: the chain file is imported onto a feed, and a replica with a trie is asked. */
+/**
+ * Starts a cluster without an execution client: imports the chain file into a feed, and tests a replica with
+ * a trie.
+ */
 export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-conformance-'))
   const genesis = ['--genesis', join(suite, 'genesis.json')]

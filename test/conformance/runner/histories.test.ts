@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { needs, testData } from '#test/support/needs.ts'
 import { judgeHistories } from './histories.ts'
 
-test("the checker of linearizability gives each of porcupine's verdicts", needs('porcupine'), () => {
+test('the linearizability checker agrees with every verdict of porcupine', needs('porcupine'), () => {
   const verdicts = [...judgeHistories(testData('porcupine'))]
   assert.ok(verdicts.length >= 72)
   assert.deepEqual(
@@ -15,7 +15,7 @@ test("the checker of linearizability gives each of porcupine's verdicts", needs(
   )
 })
 
-test('twelve concurrent appends are judged in any order, and a wrong verdict is a failure', (t) => {
+test('twelve concurrent appends are accepted in any order, and a wrong expected verdict fails', (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-histories-'))
   t.after(() => rmSync(dir, { recursive: true }))
   const line = (process: number, type: string, [f, value]: string[]): string =>

@@ -1,4 +1,7 @@
-/** Reads Jepsen's histories of a register (log lines) and of a key-value store (EDN maps), and judges our checker by them. */
+/**
+ * Validates our linearizability checker against Jepsen histories of a register (log lines) and of a key-value
+ * store (EDN maps).
+ */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { messageOf } from '#lib/fault.ts'
@@ -8,8 +11,8 @@ import type { Verdict } from './run.ts'
 type Line = Record<'process' | 'type' | 'f' | 'key' | 'value', string>
 
 /**
- * Stands for all values that are not a prefix of any answer. Otherwise n concurrent appends would give n!
- * values to try.
+ * Represents all values that are not a prefix of any read result. Otherwise n concurrent appends would yield
+ * n! values to try.
  */
 const UNSEEN = '\0'
 
@@ -31,7 +34,7 @@ function judge(path: string, expected: string): Verdict {
   }
 }
 
-/** The number of a line is its time. */
+/** Parses a history. Line numbers serve as timestamps. */
 function readHistory(text: string): Operation[] {
   const calls: { call: Line; calledAt: number; answer?: Line; returnedAt?: number }[] = []
   const open = new Map<string, (typeof calls)[number]>()
@@ -60,7 +63,7 @@ function readLine(text: string): Line {
   const logged = / - (\d+)\s+:(\w+)\s+:(\w+)\s+(.*\S)/.exec(text)
   const field = (name: string): string => {
     const [, quoted, bare] = new RegExp(`:${name} (?:"((?:[^"\\\\]|\\\\.)*)"|:?([^,}]+))`).exec(text) ?? []
-    if ((quoted ?? bare) === undefined) throw new Error(`this line is in no known format: ${text}`)
+    if ((quoted ?? bare) === undefined) throw new Error(`unknown history line format: ${text}`)
     return quoted ?? valueOf(bare)
   }
   if (logged === null)
@@ -77,7 +80,7 @@ function readLine(text: string): Line {
 
 const valueOf = (word = ''): string => (word === 'nil' ? '' : word)
 
-/** Undefined for an operation that neither tells nor changes anything. */
+/** Returns an operation's effect, or undefined if it neither observes nor changes anything. */
 function effectOf(
   { f, value }: Line,
   answer: Line | undefined,

@@ -1,4 +1,7 @@
-/** Sends JSON-RPC to a URL. The body is the answer, whatever the HTTP status. */
+/**
+ * A conformance endpoint that sends JSON-RPC over HTTP. It returns the response body regardless of the HTTP
+ * status.
+ */
 import { NoConnection, postText } from '#test/support/post-text.ts'
 import { scaled } from '#test/support/wait.ts'
 import type { Endpoint } from './run.ts'
@@ -8,7 +11,7 @@ const REQUEST_MS = scaled(60_000)
 /** A node may close an idle connection at any time. The request is then retried on a new connection. */
 const TRIES = 3
 const CLOSED: readonly unknown[] = ['ECONNRESET', 'EPIPE']
-/** Most libraries take compressed answers, so those are judged. */
+/** Most libraries accept compressed responses, so those are what is tested. */
 const AS_USERS = { 'accept-encoding': 'gzip' }
 const SHOWN = 2_000
 

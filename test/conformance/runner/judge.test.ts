@@ -6,7 +6,7 @@ import { firstDifference, parseExactly } from './judge.ts'
 const differ = (expected: string, got: string): string | undefined =>
   firstDifference(parseExactly(expected), parseExactly(got))
 
-test('only the order of keys may differ', () => {
+test('firstDifference ignores only the order of keys', () => {
   assert.equal(differ('{"a":1,"b":[1,2]}', '{"b":[1,2],"a":1.0}'), undefined)
   assert.equal(differ('{"a":{"b":"0xAb"}}', '{"a":{"b":"0xab"}}'), 'a.b: expected "0xAb", got "0xab"')
   assert.equal(differ('[1,2]', '[2,1]'), '[0]: expected 1, got 2')
@@ -18,7 +18,7 @@ test('only the order of keys may differ', () => {
   assert.equal(differ('{"a":"1"}', '{"a":1}'), 'a: expected "1", got 1')
 })
 
-test('error messages may differ if both sides have one; codes and data must be equal', () => {
+test('firstDifference allows different error messages, but requires equal codes and data', () => {
   const error = (inner: string): string => `{"id":1,"error":{${inner}}}`
   assert.equal(differ(error('"code":3,"message":"a"'), error('"code":3,"message":"b"')), undefined)
   assert.match(differ(error('"code":3,"message":"a"'), error('"code":3')) ?? '', /^error\.message/)
@@ -33,7 +33,7 @@ test('error messages may differ if both sides have one; codes and data must be e
   assert.match(differ('{"result":{"message":"a"}}', '{"result":{"message":"b"}}') ?? '', /^result\.message/)
 })
 
-test('integers beyond doubles are compared digit by digit', () => {
+test('firstDifference compares integers beyond double precision exactly', () => {
   assert.match(
     differ('{"a":9007199254740993}', '{"a":9007199254740992}') ?? '',
     /^a: expected "9007199254740993"/,
@@ -41,7 +41,7 @@ test('integers beyond doubles are compared digit by digit', () => {
   assert.equal(differ('[18446744073709551615]', '[18446744073709551615]'), undefined)
 })
 
-test('a value equals itself, and differs from any copy with one change', () => {
+test('firstDifference accepts an equal value and detects any single change', () => {
   const leaf = fc.oneof(fc.string(), fc.integer(), fc.boolean(), fc.constant(null))
   const value = fc.letrec((tie) => ({
     any: fc.oneof({ maxDepth: 4 }, leaf, fc.array(tie('any')), fc.dictionary(fc.string(), tie('any'))),

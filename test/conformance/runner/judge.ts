@@ -1,6 +1,6 @@
 /**
- * Compares an answer with a recorded one. Values must be equal, but keys may have any order. The `message` of
- * an `error` object may differ if both sides have one.
+ * Compares a JSON-RPC response with a recorded one. Values must be equal, but keys may be in any order. The
+ * `message` of an `error` object may differ if both sides have one.
  */
 const SHOWN_MAX = 160
 /** Matches integers that may be too long for a double. */

@@ -1,4 +1,7 @@
-/** Runs precompiles in each way that this platform has, and compares the outcomes with those of WebAssembly alone. */
+/**
+ * Runs precompiles with each implementation available on this platform, and compares the outcomes with those
+ * of WebAssembly alone.
+ */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -48,9 +51,9 @@ const PRECOMPILES: Record<string, readonly [address: number, fork: Fork]> = {
 }
 
 const ENOUGH_GAS = 1n << 50n
-/** Random inputs are made from vectors up to this cost, and run with twice as much gas at most. */
+/** Random inputs are derived from vectors up to this gas cost, and run with at most twice as much gas. */
 const DRAWN_GAS_MAX = 80_000
-/** Of secp256k1 and BN254: each field's modulus and each group's order. */
+/** The field moduli and group orders of secp256k1 and BN254. */
 const EDGES = [
   0xfffffffffffffffffffffffffffffffffffffffffffffffffffffffefffffc2fn,
   0xfffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141n,
@@ -94,7 +97,7 @@ interface Comparison {
   readonly inputs: number
 }
 
-/** The vectors, then `inputs` random changes of them. */
+/** Compares the implementations on all vectors, then on `inputs` random mutations of them. */
 export function comparePrecompiles(
   { dir, files, inputs, vectors }: Comparison,
   report: (name: string, verdict: Verdict) => void,
@@ -105,11 +108,11 @@ export function comparePrecompiles(
     report(name, verdict)
   }
   for (const [name, way] of Object.entries(WAYS))
-    if (!way) note(name, { kind: 'skipped', why: 'it does not load here' })
+    if (!way) note(name, { kind: 'skipped', why: 'it cannot be loaded on this platform' })
   const lists = files.map((file) => readCases(dir, file))
   const cheap = lists.map((list) => list.filter(({ vector }) => (vector?.Gas ?? 0) <= DRAWN_GAS_MAX))
   for (const one of (vectors === 'all' ? lists : cheap).flat()) note(one.name, judge(one))
-  // All ways recover signers, so that gets a fifth of the inputs.
+  // Every implementation supports ecrecover, so it gets a fifth of the inputs.
   const drawn = cheap.flatMap((list) => new Array<Case[]>(list[0]?.address === 1 ? 7 : 1).fill(list))
   const prng = createPrng('precompiles')
   for (let i = 0; i < inputs; i++)
@@ -147,7 +150,7 @@ function judge(one: Case): Verdict {
   return { kind: 'passed' }
 }
 
-/** As for the sender of a transaction. */
+/** Recovers the signer through the code path for transaction senders. */
 function signerOf(input: Uint8Array): Uint8Array | undefined {
   const word = (i: number): bigint => bigintFrom(input.subarray(32 * i, 32 * i + 32))
   return recoverAddress(bigintTo(word(0), 32), Number(word(1)) - 27, word(2), word(3))

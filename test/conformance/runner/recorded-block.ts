@@ -1,4 +1,6 @@
-/** Reads a folder of recorded blocks, each with the state that its execution needs (docs/conformance.md). */
+/**
+ * Reads a directory of recorded blocks, each with the state that its execution needs (docs/conformance.md).
+ */
 import assert from 'node:assert/strict'
 import { globSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -44,10 +46,10 @@ export interface RecordedBlock {
   readonly state: ProvenState | MapState
 }
 
-/** By their hashes. */
+/** Contract code by code hash. */
 export type Codes = ReadonlyMap<Hex, Uint8Array>
 
-/** Oldest first, also from subfolders. */
+/** Lists the block files in `dir` and its subdirectories, oldest first. */
 export function blockFiles(dir: string): string[] {
   const files = globSync(['*.json.br', '*/*.json.br'], { cwd: dir }).filter(
     (name) => !/(codes|genesis)\./.test(name),
@@ -75,7 +77,7 @@ export function readBlock(path: string, codes: Codes): RecordedBlock {
   const named = new Set(file.nodes?.flatMap((node) => codes.get(`0x${node.slice(-64)}`) ?? []))
   const witness = file.nodes && { state: file.nodes.map(fromHex), codes: [...named], headers }
   const state = witness
-    ? new ProvenState(parent?.stateRoot ?? assert.fail('no header of the parent'), witness, ancestors)
+    ? new ProvenState(parent?.stateRoot ?? assert.fail('the parent header is missing'), witness, ancestors)
     : prestate(file, codes, { header, ancestors })
   return { file, block: { ...body, header, senders }, rules, parent, witness, state }
 }

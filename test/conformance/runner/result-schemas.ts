@@ -23,7 +23,7 @@ interface Method {
 const COMPONENTS = 'schemas'
 const ERROR_GROUPS = 'error-groups'
 
-/** Undefined if the folder does not exist. */
+/** Reads the schemas in `dir`. Returns undefined if the directory does not exist. */
 export function readResultSchemas(dir: string): ResultSchemas | undefined {
   if (!existsSync(dir)) return undefined
   const read = (folder: string): unknown[] =>

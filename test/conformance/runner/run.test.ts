@@ -59,7 +59,7 @@ test('a method without a schema fails, a foreign reference matches, and without 
   )
 })
 
-test('recorded answers pass, and answers with one changed character fail', {
+test('recorded responses pass, and responses with one changed character fail', {
   ...needs('execution-apis', 'execution-apis-schema'),
 }, async () => {
   const files = suiteFiles(SUITE)

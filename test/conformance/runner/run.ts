@@ -1,4 +1,7 @@
-/** Replays recordings against an endpoint, one at a time, and judges each answer. */
+/**
+ * The conformance runner: replays recorded requests against an endpoint, one at a time, and checks each
+ * response.
+ */
 import { firstDifference, parseExactly, shown } from './judge.ts'
 import type { ResultSchemas } from './result-schemas.ts'
 import { readRecording, type Recording } from './suite.ts'
@@ -6,7 +9,7 @@ import { readRecording, type Recording } from './suite.ts'
 export type Verdict =
   | { readonly kind: 'passed' }
   | { readonly kind: 'failed'; readonly why: string }
-  /** The file cannot be judged here. */
+  /** The file cannot be checked in this setup. */
   | { readonly kind: 'skipped'; readonly why: string }
 
 export interface Counts {
@@ -16,7 +19,7 @@ export interface Counts {
 }
 
 export interface Endpoint {
-  /** Sends a request and returns the text of the answer. */
+  /** Sends a request and returns the text of the response. */
   ask(request: string): Promise<string>
 }
 
@@ -24,7 +27,10 @@ export interface Judges {
   readonly endpoint: Endpoint
   /** Undefined without an OpenRPC description. Shape-only files are then skipped. */
   readonly schemas: ResultSchemas | undefined
-  /** Why a method cannot be judged at this endpoint, if so. Files that call it are skipped. */
+  /**
+   * Returns the reason why a method cannot be tested at this endpoint, if any. Files that call it are
+   * skipped.
+   */
   readonly whySkipped?: ((method: string) => string | undefined) | undefined
 }
 
@@ -77,7 +83,7 @@ function exact(answer: string, text: string): string | undefined {
   try {
     got = parseExactly(text)
   } catch {
-    return `the answer is not JSON: ${text.slice(0, TEXT_SHOWN)}`
+    return `the response is not JSON: ${text.slice(0, TEXT_SHOWN)}`
   }
   const expected = parseExactly(answer)
   const refusal = has('result', expected) && has('error', got) ? got.error : undefined
@@ -96,12 +102,12 @@ function shape(request: string, answer: string, text: string, schemas: ResultSch
   try {
     got = JSON.parse(text)
   } catch {
-    return `the answer is not JSON: ${text.slice(0, TEXT_SHOWN)}`
+    return `the response is not JSON: ${text.slice(0, TEXT_SHOWN)}`
   }
   if (typeof got !== 'object' || got === null || Array.isArray(got) || has('error', got))
     return exact(answer, text)
   const { method } = JSON.parse(request) as { method: string }
-  if (!has('result', got)) return 'result: missing from the answer'
+  if (!has('result', got)) return 'result: missing from the response'
   const wrong = schemas.check(method, got.result)
   return wrong === undefined ? undefined : `result: ${wrong}`
 }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { parseRecording } from './suite.ts'
 
-test('a recording contains requests with their answers', () => {
+test('parseRecording pairs requests with their responses', () => {
   const { specOnly, exchanges } = parseRecording(
     '// about it\n\n>> {"id":1}\n  << {"a":1}  \r\n>>{"id":2}\n// later\n',
   )
@@ -19,7 +19,7 @@ test('only a comment before the first request can mark a file as shape-only', ()
   assert.equal(parseRecording('// not speconly:\n>> {}\n<< {}').specOnly, false)
 })
 
-test('the error for an invalid line names its number', () => {
+test('parseRecording reports the number of an invalid line', () => {
   assert.throws(() => parseRecording('>> {}\n<< {}\n<< {}'), /line 3/)
   assert.throws(() => parseRecording('<< {}'), /line 1/)
   assert.throws(() => parseRecording('{}'), /line 1/)

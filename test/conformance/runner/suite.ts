@@ -1,7 +1,7 @@
 /**
- * Reads the recorded exchanges of a suite in the layout of execution-apis: METHOD/name.io. Each line is a
- * comment (`// …`), a request (`>> …`) or the answer to the last request (`<< …`). A comment that begins with
- * `speconly:` before the first request marks the file as shape-only.
+ * Reads recorded exchanges in the layout of execution-apis: METHOD/name.io. Each line is a comment (`// …`),
+ * a request (`>> …`) or the response to the last request (`<< …`). A comment that begins with `speconly:`
+ * before the first request marks the file as shape-only.
  */
 import { readdirSync, readFileSync } from 'node:fs'
 import { join, sep } from 'node:path'
@@ -9,7 +9,7 @@ import { join, sep } from 'node:path'
 export interface Exchange {
   /** JSON text, sent unchanged. */
   readonly request: string
-  /** JSON text; undefined if the file records no answer. */
+  /** JSON text; undefined if the file records no response. */
   readonly answer: string | undefined
 }
 
@@ -20,7 +20,7 @@ export interface Recording {
 
 const ENDING = '.io'
 
-/** Paths below `dir`, with `/` as separator, in the order of the run. */
+/** Lists the suite's files in run order, as `/`-separated paths relative to `dir`. */
 export function suiteFiles(dir: string): readonly string[] {
   return readdirSync(dir, { recursive: true, encoding: 'utf8' })
     .filter((path) => path.endsWith(ENDING))
@@ -28,7 +28,7 @@ export function suiteFiles(dir: string): readonly string[] {
     .sort()
 }
 
-/** @throws Error if a line has another form, or an answer has no request */
+/** Reads one recording. @throws Error if a line is malformed, or a response has no request */
 export function readRecording(dir: string, path: string): Recording {
   return parseRecording(readFileSync(join(dir, path), 'utf8'))
 }
@@ -44,7 +44,7 @@ export function parseRecording(text: string): Recording {
     if (line.startsWith('//')) specOnly ||= last === undefined && rest.startsWith('speconly:')
     else if (line.startsWith('>>')) exchanges.push({ request: rest, answer: undefined })
     else if (line.startsWith('<<') && last !== undefined && last.answer === undefined) last.answer = rest
-    else if (line.startsWith('<<')) throw new Error(`line ${i + 1}: an answer without a request`)
+    else if (line.startsWith('<<')) throw new Error(`line ${i + 1}: response without a request`)
     else throw new Error(`line ${i + 1} is neither //, >> nor <<`)
   }
   return { specOnly, exchanges }

@@ -1,6 +1,6 @@
 /**
- * Runs geth's vectors of tracers: a state, a block's values and one transaction, with the trace that geth makes
- * of it (go-ethereum, eth/tracers/internal/tracetest/testdata). The folder of a vector names its tracer.
+ * Runs geth's tracer test vectors (go-ethereum, eth/tracers/internal/tracetest/testdata). Each has a state, a
+ * block context, one transaction and geth's trace of it. The directory of a vector determines its tracer.
  */
 import { readdirSync, readFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -64,7 +64,7 @@ export function runTraces(
 function judge(path: string): Verdict {
   const folder = basename(dirname(path))
   const tracer = TRACERS[folder]
-  if (tracer === undefined) return { kind: 'skipped', why: `no tracer is known for the folder ${folder}` }
+  if (tracer === undefined) return { kind: 'skipped', why: `no tracer is known for the directory ${folder}` }
   try {
     const vector = JSON.parse(readFileSync(path, 'utf8')) as Vector
     const compared = tracer === 'flatCallTracer' ? withoutPlace : withoutRemoved
@@ -83,7 +83,7 @@ function traceOf(vector: Vector, tracer: string): unknown {
   const rules = rulesOf(vector)
   const transaction = decodeTransaction(fromHex(`0x${vector.input.replace('0x', '')}`))
   const sender = recoverSender(transaction, rules.fork)
-  if (sender === undefined) throw new Error('nobody signed the transaction')
+  if (sender === undefined) throw new Error('cannot recover the sender of the transaction')
   const block = {
     header: headerOf(vector, state.header, rules),
     transactions: [transaction],
@@ -133,7 +133,8 @@ function headerOf({ context }: Vector, base: Header, { blob }: Rules): Header {
 type Flat = Readonly<Record<string, unknown>>
 
 /**
- * geth's own test of flat traces leaves out the place of a transaction, and does not tell a value of zero from none.
+ * Normalizes flat traces as geth's own test does: it omits the transaction's position, and treats a zero
+ * value as absent.
  */
 function withoutPlace(traces: unknown): unknown {
   const solid = (value: unknown): Flat =>

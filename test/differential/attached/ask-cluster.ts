@@ -1,6 +1,6 @@
 /**
- * Asks a cluster one question and reads from the answer's headers at which head it was given, and whether an
- * execution client helped.
+ * Sends one query to a cluster, and reads from the response headers at which head it was served and whether
+ * it was forwarded to an execution client.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Hex } from '#lib/bytes.ts'
@@ -13,13 +13,13 @@ import { asAsked, placesOf, type Question, type Tag } from './question.ts'
 
 export interface ClusterAnswer {
   readonly answer: Answer
-  /** Undefined if the answer does not name it. */
+  /** Undefined if the response does not report its head. */
   readonly head: BlockName | undefined
-  /** The blocks that `safe` and `finalized` meant. A tag without a block is absent. */
+  /** The blocks that `safe` and `finalized` resolved to. A tag without a block is absent. */
   readonly marks: ReadonlyMap<Tag, BlockName>
-  /** An execution client gave a part of the answer. */
+  /** True if an execution client produced part of the response. */
   readonly isForwarded: boolean
-  /** How often the cluster said that the answer is not available yet. */
+  /** How often the cluster responded that the result is not available yet. */
   readonly waits: number
 }
 
@@ -27,7 +27,10 @@ const NOT_YET = -32_005
 const PATIENCE_MS = 250
 const PATIENCE_TRIES = 120
 
-/** A batch is read at one block. So its first calls tell what the tags of the last one mean. */
+/**
+ * Sends the query as the last call of a batch. A batch is served at one block, so the calls before it reveal
+ * what its tags resolve to.
+ */
 export async function askCluster(url: string, question: Question): Promise<ClusterAnswer> {
   const request = asAsked(question)
   const tags = marksOf(question)

@@ -1,6 +1,7 @@
 /**
- * `npm run differential -- --living`: starts an ordinary geth with a history, its archive twin and a cluster
- * that is attached to it. Blocks keep coming, and some are reorganised away, while random requests are judged.
+ * The differential test for an attached cluster. It starts a regular geth with a block history, an archive
+ * twin of it, and a cluster that is attached to the former. Random requests are compared while new blocks
+ * arrive and some are reorged out.
  */
 import { type LivingRig, startLivingRig } from '#test/e2e/geth/attached/rig.ts'
 import { startAttached } from '#test/support/attached-cluster.ts'
@@ -9,7 +10,10 @@ import { createLivingJudge, type LivingReport } from './run.ts'
 import { startStandIn } from './stand-in.ts'
 import { startTrouble, type TroubleOptions } from './trouble.ts'
 
-/** Who is judged: a cluster attached to the socket, one that also copies the state, one that begins at genesis, or the client itself. */
+/**
+ * The system under test: a cluster attached to the IPC socket, one that also runs state sync, one that starts
+ * at genesis, or the execution client itself.
+ */
 export const SUBJECTS = ['attached', 'copying', 'genesis', 'client'] as const
 export type Subject = (typeof SUBJECTS)[number]
 
@@ -17,7 +21,7 @@ export interface LivingCommand extends TroubleOptions {
   readonly requests: number
   readonly accounts: number
   readonly history: number
-  /** Distance of the client's finalized block from its head. */
+  /** How many blocks the client's finalized block is behind its head. */
   readonly finality: number
   readonly older: number
   readonly subject: Subject
@@ -26,7 +30,7 @@ export interface LivingCommand extends TroubleOptions {
 const SLOTS_PER_ACCOUNT = 3
 const FIRST_ANSWER_MS_MAX = 120_000
 
-/** Returns the exit code. */
+/** Runs the test and returns the exit code. */
 export async function runLiving(options: LivingCommand): Promise<number> {
   const { accounts, seed, history, finality: finalityLag } = options
   const say = (line: string): void => console.error(line)
@@ -66,11 +70,13 @@ async function startSubject(
     firstAnswerMsMax: FIRST_ANSWER_MS_MAX,
     isRight: (url) => isRight(rig, url),
   })
-  say(`the first right answer came ${(cluster.firstAnswerMs / 1_000).toFixed(1)} s after the start`)
+  say(`the first correct response arrived ${(cluster.firstAnswerMs / 1_000).toFixed(1)} s after the start`)
   return cluster
 }
 
-/** The balance of an account that no block has touched is only known to the client. */
+/**
+ * Checks the balance of an account that no block has touched, which only the execution client has at first.
+ */
 export async function isRight({ world, twin }: LivingRig, url: string): Promise<boolean> {
   const request = ['eth_getBalance', [world.holder(0), 'latest']] as const
   return (await result(url, ...request)) === (await result(twin, ...request))

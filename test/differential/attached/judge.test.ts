@@ -7,7 +7,7 @@ import { fields } from '#test/differential/json-text.ts'
 import { judge, type Sides, type Verdict } from './judge.ts'
 import { Place, type Question } from './question.ts'
 
-/** A chain of 20 blocks. The hash of each names its number. */
+/** The hashes of a chain of 20 blocks. Each hash encodes its block number. */
 const hashOf = (number: number): Hex => `0x${number.toString(16).padStart(64, '0')}`
 const HEAD = { number: 20, hash: hashOf(20) }
 const FINAL = 12
@@ -24,7 +24,7 @@ interface Call {
   readonly params: readonly unknown[]
 }
 
-/** Starts a fake node that answers each call with `resultOf`, which may be an error. */
+/** Starts a fake node that responds to each call with `resultOf`, which may return an error. */
 async function node(
   resultOf: (call: Call) => unknown,
   headers: Record<string, string> = {},
@@ -70,7 +70,7 @@ const balance = (place: Place): Question => ({
 })
 const whatOf = (verdict: Verdict): string => (verdict.kind === 'different' ? verdict.what : verdict.kind)
 
-test('the archive is asked about the block that latest, a number or a tag meant to the cluster', async () => {
+test('the archive is queried at the block that the cluster resolved from latest, a number or a tag', async () => {
   const asked: unknown[] = []
   const both = await sides(
     ({ method }) => (method === 'eth_getBalance' ? '0x5' : block(FINAL)),
@@ -91,7 +91,7 @@ test('the archive is asked about the block that latest, a number or a tag meant 
   )
 })
 
-test('another value is a difference', async () => {
+test('a different value is reported as a difference', async () => {
   const both = await sides(
     () => '0x5',
     () => '0x6',
@@ -111,7 +111,7 @@ test('a finalized block far from the announced one is a difference', async () =>
   }
 })
 
-test('a cluster that catches up may know a later finalized block, if the client has announced it', async () => {
+test('a cluster that is catching up may report a later finalized block if the client has announced it', async () => {
   const [finalized, lag] = [HEAD.number, 15]
   const markAt: Sides['markAt'] = ({ number }) => ({ number: number - lag, hash: hashOf(number - lag) })
   const both = await sides(
@@ -125,7 +125,7 @@ test('a cluster that catches up may know a later finalized block, if the client 
   assert.deepEqual([await kindAt(finalized + lag - 1), await kindAt(finalized + lag)], ['different', 'equal'])
 })
 
-test('logs are only compared while the archive has the chain of the cluster’s head', async () => {
+test('logs are compared only while the archive is on the chain of the cluster’s head', async () => {
   let looks = 0
   const both = await sides(
     () => [],
@@ -140,7 +140,7 @@ test('logs are only compared while the archive has the chain of the cluster’s 
   assert.equal(looks, 4, 'it was asked a second time')
 })
 
-test('a transaction of a later block than the cluster’s head is asked for again', async () => {
+test('a transaction in a block above the cluster’s head is requested again', async () => {
   let looks = 0
   const both = await sides(
     () => (looks > 1 ? { blockNumber: '0x14' } : null),
@@ -153,7 +153,7 @@ test('a transaction of a later block than the cluster’s head is asked for agai
   assert.equal(looks, 2)
 })
 
-test('the archive is asked again after a passing error of its log index, and after no other', async () => {
+test('the archive is retried after a transient error of its log index, but after no other error', async () => {
   const kindAfter = async (message: string): Promise<string> => {
     const answers = [new Error(message)]
     const both = await sides(

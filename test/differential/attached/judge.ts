@@ -1,6 +1,6 @@
 /**
- * Compares the answer of a cluster with the archive's at the same block. A difference is never asked again:
- * the archive knows every block forever, so no movement of the chain excuses it.
+ * Compares a cluster's response with the archive node's response at the same block. A difference is never
+ * retried: the archive keeps every block, so chain movement cannot explain it.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Hex } from '#lib/bytes.ts'
@@ -16,7 +16,7 @@ export type Verdict =
   | { readonly kind: 'equal' }
   | { readonly kind: 'allowed'; readonly deviation: Deviation }
   | { readonly kind: 'different'; readonly what: string; readonly ours: string; readonly twins: string }
-  /** The archive's chain had another head in every attempt. */
+  /** The archive had a different head in every attempt. */
   | { readonly kind: 'moved' }
 
 export interface Judged {
@@ -29,17 +29,20 @@ export interface Judged {
 export interface Sides {
   readonly cluster: string
   readonly twin: string
-  /** The hash of the block `number` on the branch that ends with `head`. */
+  /** Returns the hash of block `number` on the branch that ends at `head`. */
   ancestor(head: Hex, number: number): Hex | undefined
-  /** The block that the chain has announced as safe or final with this head. */
+  /** Returns the block that the chain announced as safe or finalized together with this head. */
   markAt(head: BlockName, tag: 'safe' | 'finalized'): BlockName | undefined
-  /** The newest block of the chain. */
+  /** Returns the latest block of the chain. */
   tip(): BlockName
 }
 
 const TRIES = 20
 const TRY_AGAIN_MS = 100
-/** Marks of finality travel on their own. They may arrive before or after the block that came with them. */
+/**
+ * Safe and finalized heads propagate separately from blocks, so they may arrive this many blocks early or
+ * late.
+ */
 const MARK_APART_BLOCKS = 8
 
 export async function judge(question: Question, sides: Sides): Promise<Judged> {
@@ -51,7 +54,7 @@ export async function judge(question: Question, sides: Sides): Promise<Judged> {
       ...{ own, pinned: request },
       verdict: { kind: 'different', what, ours: shown(own.answer), twins: 'not asked' },
     })
-    if (head === undefined) return wrong('the answer does not name its head')
+    if (head === undefined) return wrong('the response does not report its head')
     if (sides.ancestor(head.hash, head.number) !== head.hash)
       return wrong(`no chain has the head ${head.hash}`)
     const late = marksOf(question).find((tag) => !isMark(own.marks.get(tag), tag, head, sides))
@@ -66,7 +69,10 @@ export async function judge(question: Question, sides: Sides): Promise<Judged> {
   }
 }
 
-/** A cluster that is far behind its client may know a later mark than the one that came with its head. */
+/**
+ * Checks a safe or finalized block. A cluster that is far behind its client may know a later one than was
+ * announced with its head.
+ */
 function isMark(
   got: BlockName | undefined,
   tag: 'safe' | 'finalized',
@@ -96,14 +102,17 @@ function meaningOf(
 /** geth 1.17.8 has failed a valid `eth_getLogs` with this error of its log index, while its chain grew. */
 const INDEX_MOVED = 'failed to retrieve log value pointer'
 
-/** Undefined if the archive's chain is not the one that the cluster has answered from, or has just moved. */
+/**
+ * Queries the archive. Returns undefined if it is not on the chain that the cluster served, or has just
+ * moved.
+ */
 async function askTwin(
   url: string,
   request: Request,
   about: Question['about'],
   head: BlockName,
 ): Promise<Answer | undefined> {
-  // geth looks up the parent of a traced block by number, which fails in the middle of a reorganisation.
+  // geth looks up the parent of a traced block by number, which fails during a reorg.
   if (about === 'block' && request.method !== 'debug_traceBlockByHash')
     return parseExactly(await (await post(url, requestText(request))).text()) as Answer
   const at = about === 'head' ? 'latest' : `0x${head.number.toString(16)}`
@@ -114,7 +123,10 @@ async function askTwin(
   return isSame && !answer?.error?.message?.startsWith(INDEX_MOVED) ? answer : undefined
 }
 
-/** The archive is ahead of the cluster, and may know a transaction of a later block. */
+/**
+ * Detects a transaction in a block above `head`, which the archive may have because it is ahead of the
+ * cluster.
+ */
 function isAbove({ result }: Answer, head: BlockName): boolean {
   const number = (result as { blockNumber?: unknown } | null | undefined)?.blockNumber
   return typeof number === 'string' && Number(number) > head.number

@@ -1,6 +1,7 @@
 /**
- * The objects that requests ask for. Hot ones occur in blocks since the cluster has begun, so its feed brought
- * them. Cold ones have been there since genesis, and only an execution client has them.
+ * The corpus of chain objects from which requests are generated. Hot objects occur in blocks since the
+ * cluster started, so the feed has delivered them. Cold objects date from genesis, and only an execution
+ * client has them.
  */
 import type { Hex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
@@ -11,17 +12,17 @@ import type { Facts } from '#test/differential/facts.ts'
 import type { BlockName } from '#test/e2e/geth/attached/rig.ts'
 
 export interface Knowledge {
-  /** The newest head that the cluster has named. */
+  /** The latest head that the cluster has reported. */
   readonly head: BlockName
-  /** The oldest block to ask for. */
+  /** The oldest block to request. */
   readonly lowest: number
   /** Reads the blocks up to this head of the cluster. */
   learn(head: BlockName): Promise<void>
-  /** Some hot and some cold objects, in the form that the draws of requests take. */
+  /** Returns a sample of hot and cold objects, in the form that the request generators take. */
   facts(prng: Prng): Facts
-  /** A contract with one of its slots. */
+  /** Picks a contract and one of its storage slots. */
   slot(prng: Prng): readonly [contract: Hex, slot: Hex]
-  /** A block on the branch of the head, or sometimes one that was reorganised away. */
+  /** Picks a block on the head's branch, or sometimes one that was reorged out. */
   hash(prng: Prng, lowest: number): Hex
 }
 
@@ -39,7 +40,7 @@ interface Receipt {
 }
 
 const SIDE_SHARE = 0.05
-/** Blocks that left the chain are only asked for while their numbers cannot be final. */
+/** Reorged blocks are requested only while their numbers cannot be finalized yet. */
 const SIDE_BLOCKS = 8
 const SAMPLES = 5
 const INPUT_CHARACTERS_MAX = 1_000
@@ -49,7 +50,7 @@ export function createKnowledge(options: {
   readonly branches: Branches
   readonly twin: string
   readonly first: BlockName
-  /** Blocks below the first head that are asked for too. */
+  /** How many blocks below the first head are requested too. */
   readonly older: number
 }): Knowledge {
   const { world, branches, twin } = options
@@ -90,7 +91,7 @@ export function createKnowledge(options: {
     }
   }
   const cold = (prng: Prng): Hex => world.holder(prng.between(0, Math.floor(world.holders * 1.2)))
-  /** Half of them come from the newest blocks. */
+  /** Picks an item, half of the time from the latest blocks. */
   const recent = (prng: Prng, from: readonly Hex[], otherwise: Hex): Hex =>
     from.length === 0 ? otherwise : prng.pick(prng.chance(0.5) ? from.slice(-100) : from)
   const several = (make: () => Hex): Hex[] => Array.from({ length: SAMPLES }, make)

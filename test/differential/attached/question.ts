@@ -1,6 +1,8 @@
 /**
- * A request about a chain that grows while it is asked. The cluster is asked first, with the tags and numbers
- * that users write. Its answer names its head. Then the archive is asked the same about exactly that block.
+ * A query: a request about a chain that keeps growing during the test.
+ *
+ * The cluster receives it first, with the tags and numbers that users write, and reports its head in the
+ * response. The archive then receives the same request, pinned to exactly that block.
  */
 import type { Hex } from '#lib/bytes.ts'
 import type { BlockName } from '#test/e2e/geth/attached/rig.ts'
@@ -9,7 +11,7 @@ import type { Request } from '#test/differential/requests.ts'
 
 export type Tag = 'latest' | 'safe' | 'finalized'
 
-/** What a block parameter means, and how the cluster is asked for it. */
+/** A block parameter: the block that it selects, and the form in which it is sent to the cluster. */
 export class Place {
   readonly names: Tag | number | Hex
   readonly said: unknown
@@ -22,16 +24,16 @@ export class Place {
 
 export interface Question {
   readonly method: string
-  /** Contains places. */
+  /** May contain block selectors. */
   readonly params: readonly unknown[]
   /**
-   * What the answer depends on: a block and its ancestors, which the archive knows by hash; the whole chain
-   * up to the head; or the head alone, which the archive cannot be asked for later.
+   * What the response depends on: a block and its ancestors, which the archive can find by hash; the whole
+   * chain up to the head; or the head alone, which cannot be requested from the archive later.
    */
   readonly about: 'block' | 'chain' | 'head'
 }
 
-/** Methods that take a number or a tag, and those with the same answer for a hash. */
+/** Maps methods that take a number or tag to their equivalents that take a hash. */
 const BY_HASH: Readonly<Record<string, string>> = {
   debug_traceBlockByNumber: 'debug_traceBlockByHash',
   eth_getBlockByNumber: 'eth_getBlockByHash',
@@ -41,14 +43,14 @@ const BY_HASH: Readonly<Record<string, string>> = {
   eth_getRawTransactionByBlockNumberAndIndex: 'eth_getRawTransactionByBlockHashAndIndex',
 }
 
-/** The request as a user writes it. */
+/** Returns the request as a user would write it. */
 export function asAsked({ method, params }: Question): Request {
   return { method, params: withPlaces(params, ({ said }) => said) }
 }
 
 /**
- * The same request for the archive. Each place is replaced by the block that it meant to the cluster. A
- * request with a place that means no block stays as it is.
+ * Returns the request for the archive, with each selector replaced by the block that the cluster resolved it
+ * to. The request is unchanged if any selector resolves to no block.
  */
 export function asPinned(question: Question, meaning: (place: Place) => BlockName | undefined): Request {
   const { method, params, about } = question
@@ -70,7 +72,7 @@ export function placesOf(value: unknown): Place[] {
   return found
 }
 
-/** An omitted block parameter is only possible at the end. */
+/** Replaces each selector in `value`. A block parameter can be omitted only at the end. */
 function withPlaces(value: unknown, change: (place: Place) => unknown): unknown {
   if (value instanceof Place) return change(value)
   if (Array.isArray(value)) {

@@ -1,4 +1,7 @@
-/** Draws questions about a living chain: every method about state, blocks, logs, receipts, fees and proofs. */
+/**
+ * Generates random queries about a growing chain, for every method on state, blocks, logs, receipts, fees and
+ * proofs.
+ */
 import type { Prng } from '#lib/prng.ts'
 import * as draw from '#test/differential/draw.ts'
 import type { Facts } from '#test/differential/facts.ts'
@@ -6,13 +9,13 @@ import { Fields, fields } from '#test/differential/json-text.ts'
 import type { Knowledge } from './knowledge.ts'
 import { Place, type Question, type Tag } from './question.ts'
 
-/** An ordinary client has the states of 128 blocks. The others leave time for the answer. */
+/** A regular node keeps the state of 128 blocks. The remainder leaves time for the response. */
 const STATE_BLOCKS = 100
 const LOG_BLOCKS_MAX = 40
 
 interface Hand extends draw.Hand {
   readonly known: Knowledge
-  /** The oldest block that the method can be asked for. */
+  /** The oldest block at which the method can be called. */
   readonly lowest: number
 }
 type Params = (hand: Hand) => unknown[]
@@ -29,14 +32,14 @@ const hash = (hand: Hand): Place => {
   const names = hand.known.hash(hand.prng, hand.lowest)
   return new Place(names, names)
 }
-/** Every way to name a block: a number, a tag, a hash, an object of EIP-1898. */
+/** Generates a block selector of any form: a number, a tag, a hash or an EIP-1898 object. */
 const anyPlace = (hand: Hand): Place => {
   const place = hand.prng.chance(0.65) ? numberOrTag(hand) : hash(hand)
   if (hand.prng.chance(0.7)) return place
   const isHash = typeof place.names === 'string' && place.names.startsWith('0x')
   return new Place(place.names, fields({ [isHash ? 'blockHash' : 'blockNumber']: place.said }))
 }
-/** A method may be called without its last parameter. It then means the latest block. */
+/** Generates a selector for the last parameter, which may be omitted and then means the latest block. */
 const lastPlace = (hand: Hand): Place =>
   hand.prng.chance(0.1) ? new Place('latest', undefined) : anyPlace(hand)
 

@@ -1,6 +1,6 @@
 /**
- * Asks a cluster many questions while its chain goes on, and counts: equal answers, different ones, and how
- * many an execution client had to give.
+ * Sends many random queries to a cluster while its chain grows, and counts the responses that are equal,
+ * different, or forwarded to an execution client.
  */
 import assert from 'node:assert/strict'
 import { createPrng } from '#lib/prng.ts'
@@ -17,12 +17,12 @@ export interface LivingReport {
   readonly different: number
   /** Intended differences, by name. */
   readonly allowed: ReadonlyMap<string, number>
-  /** Questions whose block the archive had left in every attempt. */
+  /** Queries whose block was no longer canonical on the archive in every attempt. */
   readonly moved: number
-  /** Answers that an execution client gave, by method, and all answers. */
+  /** The number of forwarded requests and of all requests, by method. */
   readonly forwarded: ReadonlyMap<string, number>
   readonly asked: ReadonlyMap<string, number>
-  /** How often the cluster said that an answer is not available yet. */
+  /** How often the cluster responded that a result is not available yet. */
   readonly waits: number
 }
 
@@ -30,7 +30,7 @@ export interface LivingRun {
   readonly requests: number
   readonly seed: number | string
   readonly atOnce?: number
-  /** A question that matches is replaced by a new one. */
+  /** A query for which this returns true is replaced by a new one. */
   readonly isLeftOut?: (question: Question) => Promise<boolean>
 }
 
@@ -42,17 +42,20 @@ const AT_ONCE = 4
 const SHOWN_MAX = 40
 const FIRST: Question = { method: 'eth_getBlockByNumber', params: ['latest', false], about: 'block' }
 
-/** @param options.older blocks below the cluster's first head that are asked for too */
+/**
+ * Creates a runner for one cluster. @param options.older how many blocks below the cluster's first head are
+ * requested too
+ */
 export async function createLivingJudge(
   { rig, url, older = 0 }: { readonly rig: LivingRig; readonly url: string; readonly older?: number },
   say: (line: string) => void,
 ): Promise<LivingJudge> {
   const { head: first } = await askCluster(url, FIRST)
-  if (first === undefined) throw new Error('the cluster does not name its head')
+  if (first === undefined) throw new Error('the cluster does not report its head')
   const { twin, world } = rig
   const known = createKnowledge({ ...{ world, twin, first, older }, branches: rig })
   await known.learn(first)
-  const tip = () => rig.network.chain.at(-1) ?? assert.fail('a living chain has blocks')
+  const tip = () => rig.network.chain.at(-1) ?? assert.fail('the chain has no blocks')
   const sides = { cluster: url, twin, ancestor: rig.ancestor, markAt: rig.markAt, tip }
   return {
     async run({ requests, seed, atOnce = AT_ONCE, isLeftOut }) {

@@ -1,6 +1,6 @@
 /**
- * An execution client in the place of a cluster, to test the judge itself. This server gives the client's
- * answers, with the headers of a cluster. It asks again until the client's head was the same before and after.
+ * A stand-in for a cluster, to validate the differential test itself. It proxies an execution client and adds
+ * a cluster's response headers. It repeats each request until the client's head is the same before and after.
  */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -19,8 +19,10 @@ export interface StandIn {
 }
 
 /**
+ * Starts the stand-in server.
+ *
  * @param socket path of the client's geth.ipc
- * @param change may spoil answers, so that a test sees the judge object
+ * @param change may corrupt responses, so that a test can check that differences are detected
  */
 export async function startStandIn(
   socket: string,

@@ -7,9 +7,9 @@ import type { LivingRig } from '#test/e2e/geth/attached/rig.ts'
 
 export interface TroubleOptions {
   readonly seed: string
-  /** A reorganisation comes after so many blocks. 0: none. */
+  /** The number of blocks between reorgs; 0 disables them. */
   readonly reorgEvery: number
-  /** A process is killed or restarted after so many blocks. 0: never. */
+  /** The number of blocks between kills or restarts of a process; 0 disables them. */
   readonly killEvery: number
 }
 
@@ -18,9 +18,11 @@ const LOOK_EVERY_MS = 100
 const ROLES = ['m1', 'r1', 'r2'] as const
 
 /**
- * @param kill kills a role of the cluster and waits until it is back. Undefined if there is no cluster.
- * @returns a function that ends it
- * @throws that function throws what an event has thrown
+ * Starts the disruptions.
+ *
+ * @param kill kills a member of the cluster and waits until it has restarted. Undefined if there is no
+ *   cluster.
+ * @returns a function that stops the disruptions, and rethrows any error that one of them threw
  */
 export function startTrouble(
   { network, client }: LivingRig,
@@ -33,7 +35,7 @@ export function startTrouble(
   const events: Record<keyof typeof due, () => Promise<void>> = {
     async reorg() {
       const depth = prng.between(1, REORG_DEPTH_MAX)
-      say(`block ${network.chain.length}: a reorganisation of depth ${depth}`)
+      say(`block ${network.chain.length}: reorg of depth ${depth}`)
       await network.reorg(depth)
       due.reorg = network.chain.length + reorgEvery
     },

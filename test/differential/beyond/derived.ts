@@ -1,6 +1,7 @@
 /**
- * Judges methods that geth does not have by those that it has: Parity's `trace_…` by its flatCallTracer, its
- * prestateTracer with diffMode and its struct logs, and drover_getStorageRange by its dump of the state.
+ * Checks methods that geth lacks against results derived from methods that it has. Parity's `trace_*` is
+ * checked with geth's flatCallTracer, its prestateTracer in diffMode and its struct logs, and
+ * `drover_getStorageRange` with its state dump.
  */
 import { answer, result } from '#test/support/json-rpc.ts'
 import { firstDifference } from '#test/conformance/runner/judge.ts'
@@ -25,7 +26,10 @@ const ZERO = `0x${'0'.repeat(64)}`
 const PAGE_SLOTS = 3
 const NEW_ACCOUNT_GAS = 183_600
 
-/** Every `trace_…` method at one block after the merge. The calls repeat its first transactions on top of it. */
+/**
+ * Compares every `trace_*` method at one post-merge block. The traced calls replay the block's first
+ * transactions on top of it.
+ */
 export function compareParity(pair: Pair, number: number): Promise<Judged> {
   const { geth } = pair
   const at = `0x${number.toString(16)}`
@@ -63,7 +67,7 @@ async function judgeCall(judge: Judge, geth: string, call: object, at: string): 
   await judge('trace_callMany', [[[call, TYPES]], at], (got: Replayed[]) => [replayed(traced, got[0])])
 }
 
-/** Every page of the storage of geth's first 256 accounts. geth must keep the preimages of keys. */
+/** Compares every page of storage of geth's first 256 accounts. geth must keep the preimages of keys. */
 export function compareStorage(pair: Pair, number: number, hash: string): Promise<Judged> {
   const at = `0x${number.toString(16)}`
   return judging(pair, async (judge) => {
@@ -121,7 +125,7 @@ async function tracedBy(
   const ask = (config: object) => result(geth, method, [...params, { ...config, timeout: '25s' }])
   return {
     block: (await result(geth, 'eth_getBlockByNumber', [at, false])) as Json,
-    // Parity names the missing result of a self-destruct.
+    // Parity includes the empty result of a self-destruct explicitly.
     flat: withPayments((await ask(FLAT)) as Flat[], (await ask(WITH_PRECOMPILES)) as Flat[]).map((trace) =>
       'error' in trace ? trace : { result: null, ...trace },
     ),
@@ -135,7 +139,10 @@ type Flat = Json & {
   readonly traceAddress: readonly number[]
 }
 
-/** geth lists all calls to precompiles or none. Parity lists those that carry ether. */
+/**
+ * Keeps the precompile calls that carry ether, as Parity does. geth lists either all precompile calls or
+ * none.
+ */
 function withPayments(none: readonly Flat[], all: readonly Flat[]): Json[] {
   const isCall = ({ action, traceAddress }: Flat): boolean =>
     traceAddress.length > 0 && (action.callType === 'call' || action.callType === 'staticcall')
@@ -170,8 +177,8 @@ function replayed(traced: Traced, got: Replayed | undefined): object {
 }
 
 /**
- * The `gasCost` of a SELFDESTRUCT leaves out the state gas for a new account (EIP-8037). An inner frame tells
- * what gas was left. The outermost one does not, so there both prices are accepted.
+ * Corrects the `gasCost` of a SELFDESTRUCT, which omits the state gas for a new account (EIP-8037). An inner
+ * frame reports its remaining gas. The outermost frame does not, so both prices are accepted there.
  */
 function withStateGas({ flat, steps }: Traced, got: VmTrace | undefined): StructLog[] {
   const ends = flat.filter(({ type }) => type === 'suicide')
@@ -186,7 +193,10 @@ function withStateGas({ flat, steps }: Traced, got: VmTrace | undefined): Struct
   })
 }
 
-/** Both forms of a state diff as `address field` with `before after`. A missing account has the empty values. */
+/**
+ * A common form for both kinds of state diff: `address field` maps to `before after`. A missing account has
+ * empty values.
+ */
 type Changes = Record<string, string>
 const EMPTY: Readonly<Record<string, string>> = { balance: '0x0', nonce: '0x0', code: '0x' }
 
@@ -201,12 +211,13 @@ function note(
   if (before !== after) changes[`${address} ${field}`] = `${before} ${after}`
 }
 
-/** `post` lacks an account that is gone, a field that stayed, and a slot that is zero. */
+/** Converts geth's diff. Its `post` omits deleted accounts, unchanged fields and zero slots. */
 function changesOfGeth({ pre, post }: Traced['diff'], got: Changes): Changes {
   const changes: Changes = {}
   for (const address of Object.keys({ ...pre, ...post })) {
     const [before, after] = [pre[address], post[address]]
-    // geth calls an older contract gone if a CREATE2 collided with it before its SELFDESTRUCT. It stays (EIP-6780).
+    // geth reports an older contract as deleted if a CREATE2 collided with it before its SELFDESTRUCT. It
+    // persists (EIP-6780).
     if (after === undefined && before?.['code'] !== undefined) {
       const balance = `${address} balance`
       if (got[balance] !== undefined) changes[balance] = got[balance]
@@ -224,7 +235,10 @@ function changesOfGeth({ pre, post }: Traced['diff'], got: Changes): Changes {
   return changes
 }
 
-/** geth's diff lacks a new contract whose SELFDESTRUCT was reverted, so it cannot judge the changes of that one. */
+/**
+ * geth's diff omits a new contract whose SELFDESTRUCT was reverted, so that contract's changes cannot be
+ * checked.
+ */
 function ofSurvivors(flat: Traced['flat'], got: Changes): Changes {
   const survivors = flat
     .filter((trace) => trace['type'] === 'suicide' && isUndone(trace, flat))
@@ -238,8 +252,8 @@ function isUndone(trace: Json, flat: Traced['flat']): boolean {
 }
 
 /**
- * A destroyed contract keeps its balance (EIP-8246), but geth's diff calls it gone (see findings/). That
- * balance follows from the frames, unless the contract also gets the fee.
+ * A destroyed contract keeps its balance (EIP-8246), but geth's diff reports it as deleted (see findings/).
+ * That balance is derived from the frames, unless the contract also receives the fee.
  */
 function keepBalances(changes: Changes, { block, flat, diff: { pre, post } }: Traced, got: Changes): void {
   const done = flat.filter((trace) => !isUndone(trace, flat))

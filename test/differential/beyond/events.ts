@@ -1,6 +1,7 @@
 /**
- * Opens the same random subscriptions and filters at geth and at a gateway, moves the head, also by reorganisations, and
- * compares all that they tell. A reader of drover_getLogs must hear what a subscriber of all logs hears from geth.
+ * Opens the same random subscriptions and filters on geth and on a gateway, moves the head (including
+ * reorgs), and compares all their events. A reader of `drover_getLogs` must receive the same logs as a geth
+ * subscriber to all logs.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createPrng } from '#lib/prng.ts'
@@ -20,7 +21,7 @@ import { openSocket, type Socket } from './socket.ts'
 const OPENINGS_A_MOVE = 12
 const WAIT_MS = scaled(20_000)
 
-/** A subscription or filter, with its id at each side. */
+/** A subscription or filter, with its id on each side. */
 interface Opened {
   readonly request: Request
   readonly ids: readonly [geth: unknown, ours: unknown]
@@ -145,7 +146,7 @@ class Both {
     return this.sameEvents(requestText(request), this.#geth.told(ids[0]), this.#ours.told(ids[1]))
   }
 
-  /** Both lists may still grow. They are emptied. */
+  /** Compares two lists of events that may still be growing, and then empties them. */
   async sameEvents(what: string, geth: unknown[], ours: unknown[]): Promise<void> {
     await until(() => geth.length === ours.length)
     this.events += geth.length
@@ -158,7 +159,7 @@ class Both {
   }
 }
 
-/** Gives up silently: the comparison that follows says more. */
+/** Waits for a condition, and gives up silently: the comparison that follows gives a better error message. */
 async function until(isSo: () => boolean): Promise<void> {
   for (const endMs = performance.now() + WAIT_MS; !isSo() && performance.now() < endMs; ) await sleep(10)
 }

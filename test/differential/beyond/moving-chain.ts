@@ -1,4 +1,7 @@
-/** A geth and a cluster whose head moves on command. A second geth builds the blocks, because it has to go back for that. */
+/**
+ * Starts geth and a cluster whose head moves on command. A second geth builds the blocks, because building a
+ * fork requires a rewind.
+ */
 import type { Prng } from '#lib/prng.ts'
 import { type BuiltBlock, Devnet } from '#test/e2e/geth/devnet.ts'
 import { createMixedChain } from '#test/e2e/geth/mixed-chain.ts'
@@ -15,7 +18,9 @@ export interface MovingChain {
   readonly geth: GethNode
   readonly gateway: string
   readonly blocks: readonly BuiltBlock[]
-  /** One change of head: up to three new blocks, or a reorganisation. Resolves when the gateway serves it. */
+  /**
+   * Moves the head by up to three new blocks or by a reorg. Resolves when the gateway serves the new head.
+   */
   move(prng: Prng): Promise<void>
 }
 

@@ -1,13 +1,15 @@
-/** JSON-RPC over a WebSocket that keeps the results of all notifications. */
+/** A JSON-RPC WebSocket client that collects the results of all notifications. */
 import { once } from 'node:events'
 import { WebSocket } from 'ws'
 import type { RpcAnswer } from '#test/support/json-rpc.ts'
 import { type Request, requestText } from '#test/differential/requests.ts'
 
 export interface Socket {
-  /** One at a time. */
+  /** Sends a request. Only one may be in flight. */
   ask(request: Request): Promise<RpcAnswer>
-  /** The results of a subscription so far. The caller may take them out. */
+  /**
+   * Returns the results that a subscription has delivered so far. The caller may remove them from the array.
+   */
   told(id: unknown): unknown[]
   close(): void
 }
@@ -22,7 +24,7 @@ export async function openSocket(url: string): Promise<Socket> {
     if (message.params === undefined) asked?.resolve(message)
     else told(message.params.subscription).push(message.params.result)
   })
-  socket.on('close', (code) => asked?.reject(new Error(`${url} has closed the WebSocket with ${code}`)))
+  socket.on('close', (code) => asked?.reject(new Error(`${url} closed the WebSocket with code ${code}`)))
   await once(socket, 'open')
   return {
     told,

@@ -1,4 +1,4 @@
-/** Parity's vmTrace as it follows from geth's struct logs with stack and memory. */
+/** Derives the expected Parity vmTrace from geth's struct logs with stack and memory. */
 export interface StructLog {
   readonly pc: number
   readonly op: string
@@ -8,7 +8,7 @@ export interface StructLog {
   readonly stack: readonly string[]
   readonly memory?: readonly string[]
   readonly error?: string
-  /** Not from geth: the gas after a SELFDESTRUCT, where `gasCost` is only a part of its price. */
+  /** Not from geth: the gas left after a SELFDESTRUCT, whose `gasCost` is only part of its price. */
   readonly gasLeft?: number | undefined
 }
 
@@ -35,8 +35,10 @@ const WRITES: Readonly<Record<string, readonly [offset: number, length: number]>
 const WORD_BYTES: Readonly<Record<string, number>> = { MLOAD: 32, MSTORE: 32, MSTORE8: 1 }
 
 /**
- * Struct logs have no code. So it is taken from `got`, and must give the values that the frame pushed.
- * @param logs from the frame's first step on; the steps of the frame are taken out of it
+ * Builds the expected vmTrace of one frame. Struct logs contain no code, so the code is taken from `got` and
+ * checked against the values that the frame pushed.
+ *
+ * @param logs the steps from the frame's first one on. The frame's steps are removed from the array.
  */
 export function expectedVmTrace(logs: StructLog[], got: VmTrace | null | undefined, depth = 1): object {
   const ops: object[] = []

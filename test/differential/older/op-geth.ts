@@ -1,6 +1,6 @@
 /**
- * Named differences from op-geth, beside those from geth. op-geth 1.101702.3 stands on geth 1.17.2, and Drover answers as
- * 1.17.8 on every chain. docs/chains.md describes each.
+ * Intended differences from op-geth, in addition to those from geth. op-geth 1.101702.3 is based on geth
+ * 1.17.2, while Drover responds like 1.17.8 on every chain. docs/chains.md describes each difference.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Answer, Answers } from '#test/differential/deviations.ts'
@@ -47,17 +47,20 @@ export const OP_GETH_DEVIATIONS = {
   'failed-deposit': (answers) => isSameTrace(answers, [inOlderForm, withoutFailedDeposit]),
 } satisfies Record<string, (answers: Answers) => boolean>
 
-/** The head has all types. There, without a pretended time, none may be refused. */
+/**
+ * Returns true for a call at the head without a time override. All transaction types are active there, so
+ * none may be rejected.
+ */
 function isAtHead(params: unknown): boolean {
   const [, place = 'latest'] = params as readonly unknown[]
   return ['latest', 'safe', 'finalized'].includes(place as string) && !/"time":/i.test(jsonText(params))
 }
 
 type Node = Record<string, unknown>
-/** Changes one object of a trace, whose members have been changed before. */
+/** Rewrites one object of a trace, after its children have been rewritten. */
 type Edit = (node: Node) => Node
 
-/** Everything that the edits leave must be equal. */
+/** Returns true if both traces are equal after the edits. */
 function isSameTrace({ request, geth, ours }: Answers, edits: readonly Edit[]): boolean {
   const edited = (value: unknown): unknown => {
     if (Array.isArray(value)) return value.map(edited)
@@ -68,7 +71,7 @@ function isSameTrace({ request, geth, ours }: Answers, edits: readonly Edit[]): 
   if (!request.method.startsWith('debug_trace')) return false
   const [theirs, own] = [edited(geth), edited(ours)] as [Answer, Answer]
   if (/"limit":[1-9]/.test(jsonText(request.params))) {
-    // Shorter words let one more step fit under the limit.
+    // Shorter hex words let one more step fit under the limit.
     const lengths = stepsIn(own).map(({ length }) => length)
     for (const [i, steps] of stepsIn(theirs).entries()) if (steps.length - 1 === lengths[i]) steps.pop()
   }
@@ -82,7 +85,10 @@ function stepsIn({ result }: Answer): unknown[][] {
 
 const NO_CODE = /^0x(0{64}|c5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad8045d85a470)$/
 
-/** Words of steps have no 0x, and a diff shows neither an empty code nor its hash. */
+/**
+ * Converts to op-geth's format: hex words in steps have no 0x prefix, and a diff omits empty code and its
+ * hash.
+ */
 function inOlderForm(node: Node): Node {
   const bare = (value: unknown): unknown => JSON.parse(JSON.stringify(value ?? null).replaceAll('"0x', '"'))
   if ('pc' in node) return { ...node, storage: bare(node['storage']), memory: bare(node['memory']) }
@@ -94,7 +100,7 @@ function inOlderForm(node: Node): Node {
   return { pre: without(pre, unchanged), post: without(post, unchanged) }
 }
 
-/** op-geth's tracers do not see that a deposit could not begin, except for callTracer. */
+/** Except for callTracer, op-geth's tracers do not detect a deposit that failed before execution. */
 function withoutFailedDeposit(node: Node): Node {
   if (isDeepStrictEqual(node['structLogs'], []) && node['returnValue'] === '0x')
     return without(node, ['failed'])

@@ -54,7 +54,7 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
         Number(await result(url, 'eth_blockNumber').catch(String)) === number ||
         assert.fail(`${cluster.master.log}${cluster.replicas[0]?.process.log}`),
     )
-  await serves(79) // else the cluster could begin at a later block, and not execute these
+  await serves(79) // otherwise the cluster could start at a later block and never execute these
   for (let number = 80; number <= 96; number++)
     await bor.produce([
       await user.sign({ to: pad('0xaa', { size: 20 }), value: 1n, tip: 3n }),

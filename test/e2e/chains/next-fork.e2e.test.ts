@@ -21,71 +21,75 @@ const user = new Wallet('next fork')
 /** A transfer to oneself costs 21,000 gas before Amsterdam, and 12,000 under it. */
 const TO_SELF = [{ from: user.address, to: user.address }, 'latest']
 
-test('an unknown fork is announced, refused, and passed by an upgrade in place', needs('geth'), async (t) => {
-  const net = await Devnet.start({ alloc: fund(user), nodes: 0, fork: 'amsterdam' })
-  schedule(net, undefined)
-  net.fork = 'osaka'
-  const node = await net.addNode({ kind: 'ordinary', args: ['--http.api', 'eth,net,web3,debug,testing'] })
-  t.after(() => net.stop())
-  const produce = async (timestamp?: number) =>
-    net.produce({ txs: [await user.sign({ to: user.address })], ...(timestamp && { timestamp }) })
-  await produce()
-  const cluster = await startCluster({
-    ...{ client: node.http, genesisFile: net.genesisFile, isAttached: true, replicas: 1 },
-    release: await releaseBeforeAmsterdam(join(net.dir, 'release')),
-  })
-  await using _ = { [Symbol.asyncDispose]: cluster.stop }
-  const { master, gateway, operators } = cluster
-  const replica = cluster.replicas[0] ?? assert.fail()
-  const serves = (block: number, condition: string | null) =>
-    Promise.all([replica, gateway].map(({ url }) => waitForHeaders(url, block, condition)))
-  await serves(1, null)
+test(
+  'a cluster reports an unknown fork, stops before it, and passes it after an in-place upgrade',
+  needs('geth'),
+  async (t) => {
+    const net = await Devnet.start({ alloc: fund(user), nodes: 0, fork: 'amsterdam' })
+    schedule(net, undefined)
+    net.fork = 'osaka'
+    const node = await net.addNode({ kind: 'ordinary', args: ['--http.api', 'eth,net,web3,debug,testing'] })
+    t.after(() => net.stop())
+    const produce = async (timestamp?: number) =>
+      net.produce({ txs: [await user.sign({ to: user.address })], ...(timestamp && { timestamp }) })
+    await produce()
+    const cluster = await startCluster({
+      ...{ client: node.http, genesisFile: net.genesisFile, isAttached: true, replicas: 1 },
+      release: await releaseBeforeAmsterdam(join(net.dir, 'release')),
+    })
+    await using _ = { [Symbol.asyncDispose]: cluster.stop }
+    const { master, gateway, operators } = cluster
+    const replica = cluster.replicas[0] ?? assert.fail()
+    const serves = (block: number, condition: string | null) =>
+      Promise.all([replica, gateway].map(({ url }) => waitForHeaders(url, block, condition)))
+    await serves(1, null)
 
-  await upgradeClient(net, node)
-  await waitForText(`${operators[0]}/metrics`, `drover_master_unknown_fork_timestamp_seconds ${FORK_TIME}`)
-  await waitForText(`${replica.url}/metrics`, 'code="fork/ahead"} 1')
-  // The gateway hears of the fork from the master and from the replica, each in its own time.
-  await waitFor('the fork in the status', WAIT_MS, async () => {
-    const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
-    assert.match(output, /next fork {2}unnamed, .*, in 21 days/)
-    assert.match(output, /m1: the chain has scheduled a fork that this release does not know/)
-    return true
-  })
+    await upgradeClient(net, node)
+    await waitForText(`${operators[0]}/metrics`, `drover_master_unknown_fork_timestamp_seconds ${FORK_TIME}`)
+    await waitForText(`${replica.url}/metrics`, 'code="fork/ahead"} 1')
+    // The master and the replica report the fork to the gateway independently.
+    await waitFor('the fork in the status', WAIT_MS, async () => {
+      const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
+      assert.match(output, /next fork {2}unnamed, .*, in 21 days/)
+      assert.match(output, /m1: the chain has scheduled a fork that this release does not know/)
+      return true
+    })
 
-  // The master meets the last blocks before the fork together with the first ones after it.
-  master.signal('SIGSTOP')
-  for (let i = 0; i < 2; i++) await produce()
-  net.fork = 'amsterdam'
-  for (let i = 0; i < 4; i++) await produce(FORK_TIME + 12 * i)
-  master.signal('SIGCONT')
-  await serves(3, 'fork/stopped')
-  await master.logged(new RegExp(`stopped before a fork.*unnamedTime ${FORK_TIME}`))
-  await waitForText(`${replica.url}/ready`, 'ready, but a master has stopped before a fork')
-  assert.equal(await result(gateway.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x3')
-  assert.equal(Number(await result(gateway.url, 'eth_estimateGas', TO_SELF)), 21_000)
+    // Pause the master, so that it sees the last blocks before the fork together with the first ones after it.
+    master.signal('SIGSTOP')
+    for (let i = 0; i < 2; i++) await produce()
+    net.fork = 'amsterdam'
+    for (let i = 0; i < 4; i++) await produce(FORK_TIME + 12 * i)
+    master.signal('SIGCONT')
+    await serves(3, 'fork/stopped')
+    await master.logged(new RegExp(`stopped before a fork.*unnamedTime ${FORK_TIME}`))
+    await waitForText(`${replica.url}/ready`, 'ready, but a master has stopped before a fork')
+    assert.equal(await result(gateway.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x3')
+    assert.equal(Number(await result(gateway.url, 'eth_estimateGas', TO_SELF)), 21_000)
 
-  // The wrong order, masters first, must not give a wrong answer either.
-  await upgrade(master)
-  await serves(7, 'fork/passed')
-  assert.match(
-    JSON.stringify(await answer(replica.url, 'eth_estimateGas', TO_SELF)),
-    /rules from amsterdamTime/,
-  )
-  assert.equal(await result(replica.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x7')
-  assert.equal(
-    Number(await waitFor('a client', WAIT_MS, () => result(gateway.url, 'eth_estimateGas', TO_SELF))),
-    12_000,
-  )
+    // Upgrading in the wrong order, masters first, must not cause a wrong response either.
+    await upgrade(master)
+    await serves(7, 'fork/passed')
+    assert.match(
+      JSON.stringify(await answer(replica.url, 'eth_estimateGas', TO_SELF)),
+      /rules from amsterdamTime/,
+    )
+    assert.equal(await result(replica.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x7')
+    assert.equal(
+      Number(await waitFor('a client', WAIT_MS, () => result(gateway.url, 'eth_estimateGas', TO_SELF))),
+      12_000,
+    )
 
-  // With no master to tell it, the replica finds the fork in its store.
-  await master.stop()
-  await upgrade(replica.process)
-  await serves(7, null)
-  assert.equal(Number(await result(replica.url, 'eth_estimateGas', TO_SELF)), 12_000)
-  await compareChains(node, replica.url, 1, 7)
-})
+    // With no master to report it, the replica finds the fork in its store.
+    await master.stop()
+    await upgrade(replica.process)
+    await serves(7, null)
+    assert.equal(Number(await result(replica.url, 'eth_estimateGas', TO_SELF)), 12_000)
+    await compareChains(node, replica.url, 1, 7)
+  },
+)
 
-/** This source with other names in the place of Amsterdam's. */
+/** Builds a release that does not know Amsterdam: this source with the fork's names replaced. */
 function releaseBeforeAmsterdam(folder: string): Promise<string> {
   const files = ['schedule', 'blob-schedule', 'reported-names'].map((name) => `chain/ethereum/${name}.ts`)
   return makeRelease(folder, files, (text) => text.replaceAll(/amsterdamTime|BUILDER_/g, 'not$&'))

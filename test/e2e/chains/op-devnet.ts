@@ -1,6 +1,7 @@
 /**
- * An OP-stack devnet: an unmodified op-geth, and this file in the place of its rollup node. It passes through all forks
- * from Bedrock to Jovian, a few blocks each. Every block gets deposits and transactions beside those that are given.
+ * An OP Stack devnet: an unmodified op-geth, with this file acting as its rollup node. The chain passes
+ * through all forks from Bedrock to Jovian, a few blocks each. Every block gets generated deposits and
+ * transactions in addition to those that the caller supplies.
  */
 import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -71,7 +72,7 @@ export class OpDevnet implements BlockMaker {
     return net
   }
 
-  /** Withdrawals are left out: the chain has none. */
+  /** Builds and imports a block. Withdrawals are ignored, because the chain has none. */
   async produce(options: BuildOptions & Finality): Promise<BuiltBlock> {
     const [node] = this.nodes
     const asked = options.parent

@@ -1,4 +1,7 @@
-/** Reads fees and deposits as a user does: with viem's `op-stack`, and with the OP stack's SDK for ethers 5. */
+/**
+ * Reads OP Stack fees and deposits as an application does: with viem's `op-stack` extension, and with the OP
+ * Stack SDK for ethers 5.
+ */
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
@@ -39,7 +42,7 @@ export async function readByEthers(url: string, number: number): Promise<unknown
   const { JsonRpcProvider } = load('ethers').providers
   const provider = load('@eth-optimism/sdk').asL2Provider(new JsonRpcProvider(url))
   const { transactions } = await provider.getBlockWithTransactions(number)
-  // The SDK throws at a deposit's receipt, also at op-geth's, because that has no L1 fee.
+  // The SDK throws on the receipt of a deposit, even against op-geth, because it has no L1 fee.
   const signed = transactions.filter(({ type }: { type: number }) => type !== 0x7e)
   const receipts = await Promise.all(
     signed.map(({ hash }: { hash: string }) => provider.getTransactionReceipt(hash)),

@@ -1,4 +1,7 @@
-/** Two clusters follow a real op-geth: one from the genesis with a state trie, and one that attaches late. */
+/**
+ * Compares two clusters with the real op-geth that they follow: one runs from genesis with a state trie, and
+ * one attaches late.
+ */
 import assert from 'node:assert/strict'
 import { compareChains, compareStates } from '#test/e2e/geth/compare.ts'
 import { createMixedChain } from '#test/e2e/geth/mixed-chain.ts'
@@ -12,10 +15,15 @@ import { opUser } from './op-traffic.ts'
 
 const WAIT_MS = 240_000
 const REORG_EVERY = 25
-/** The attached cluster follows so many blocks, at most. */
+/** Maximum number of blocks that the attached cluster follows. */
 const LATE_BLOCKS = 100
 
-/** @param blocks at least 70 @throws AssertionError at the first difference */
+/**
+ * Runs the comparison.
+ *
+ * @param blocks at least 70
+ * @throws AssertionError at the first difference
+ */
 export async function playOpStack(
   { blocks, seed }: { blocks: number; seed: string },
   say: (line: string) => void,
@@ -51,7 +59,7 @@ export async function playOpStack(
   say('all forks from Bedrock to Jovian: states, next base fees and traces are equal')
   await growTo(head() + 15)
   await compareUsers(node, whole.gateway, head())
-  say('viem and ethers read the same fees and deposits, and blobs are refused')
+  say('viem and ethers read the same fees and deposits, and blobs are rejected')
   await growTo(blocks - LATE_BLOCKS)
   const attachedAt = head()
   const late = await start({ isAttached: true, replicaOptions: ['--block-history', 'all'] })
@@ -59,11 +67,11 @@ export async function playOpStack(
   await compareChains(node, whole.replica, 0, head())
   say(`${head()} blocks with their receipts and logs are equal, and each state root is proven`)
   for (const url of [whole.replica, late.gateway])
-    say(`${await compareStates(node, url, head(), head())} values of the state are equal`)
+    say(`${await compareStates(node, url, head(), head())} state values are equal`)
   await waitFor('the older blocks', WAIT_MS, () => result(late.replica, 'eth_getBlockReceipts', ['0x0']))
   await compareChains(node, late.replica, 0, LAST_FORK_BLOCK)
   await compareChains(node, late.replica, attachedAt, head())
-  say(`the same of the cluster that attached at block ${attachedAt}`)
+  say(`the cluster that attached at block ${attachedAt} matches too`)
 }
 
 async function inStep(node: GethNode, clusters: readonly Cluster[]): Promise<void> {

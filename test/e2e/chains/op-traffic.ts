@@ -1,4 +1,4 @@
-/** The contracts, deposits and transactions of the OP-stack devnet. L1's prices change with every block. */
+/** The contracts, deposits and transactions of the OP Stack devnet. L1 fees change with every block. */
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { concat, toHex, toRlp } from 'viem'
@@ -12,7 +12,7 @@ const ORACLE: Hex = '0x420000000000000000000000000000000000000f'
 const L1_BLOCK: Hex = '0x4200000000000000000000000000000000000015'
 const MESSAGE_PASSER: Hex = '0x4200000000000000000000000000000000000016'
 const PROBE: Hex = '0x00000000000000000000000000000000000c0de0'
-/** A public chain whose genesis op-geth has, with the real contracts from Fjord on. */
+/** A public chain whose genesis is built into op-geth. It supplies the real contracts from Fjord onwards. */
 const DONOR = 'unichain-sepolia'
 
 export const opUser = new Wallet('op user')
@@ -38,12 +38,16 @@ export function opAlloc(geth: string): Alloc {
     [L1_BLOCK]: contract(l1BlockCode()),
     // Stores NUMBER, GASPRICE and the caller's balance, and logs.
     [MESSAGE_PASSER]: contract('0x436000553a600155333160025560006000a0'),
-    // Calls the address in its first word with as many zeros as the second says, and stores the success and the gas left.
+    // Calls the address in the first calldata word with as many zero bytes as the second word specifies, then
+    // stores the success flag and the remaining gas.
     [PROBE]: contract('0x6000600060203560006000356301300000fa6000555a600155'),
   }
 }
 
-/** Stores the depositor's data in the layout of each fork, and leaves other calls to the real contract. */
+/**
+ * Returns L1Block code that stores the depositor's data in each fork's layout, and passes other calls to the
+ * real contract.
+ */
 function l1BlockCode(): Hex {
   const store = (slot: number, at: number, shift = 0): string =>
     `60${byte(at)}3560${byte(shift)}1c60${byte(slot)}55`
@@ -64,7 +68,10 @@ interface Deposit {
   readonly data?: Hex
 }
 
-/** A fork's first block has the attributes of the fork before. */
+/**
+ * Returns the deposits of a block. The first block of a fork still has the L1 attributes of the previous
+ * fork.
+ */
 export function deposits({ fork, parentFork }: Record<'fork' | 'parentFork', OpFork>, prng: Prng): Hex[] {
   const first = {
     from: DEPOSITOR,
@@ -79,7 +86,7 @@ export function deposits({ fork, parentFork }: Record<'fork' | 'parentFork', OpF
     { data: '0x60006000fd', mint: 4n }, // reverts
     { data: '0xfe', mint: 5n },
     { to: MESSAGE_PASSER, mint: 6n, gas: 22_000 }, // runs out of gas
-    { to: MESSAGE_PASSER, mint: 7n, value: 10n ** 30n }, // these three cannot begin
+    { to: MESSAGE_PASSER, mint: 7n, value: 10n ** 30n }, // these three fail before execution
     { mint: 8n, gas: 30_000 },
     { from: toHex(prng.bytes(20)), value: 1n },
     { to: opUser.address, data: toHex(prng.bytes(900)), gas: prng.pick([40_000, 90_000]) }, // the floor of EIP-7623
@@ -133,7 +140,7 @@ const PROBES = [
 ] as const
 
 export async function userTransactions(prng: Prng): Promise<Hex[]> {
-  // Runs, repeated parts and noise, for the estimate of the compressed size.
+  // Runs of one byte, repeated sequences and noise exercise the compressed-size estimate.
   const parts = [
     prng.bytes(prng.between(1, 70)),
     prng.bytes(prng.between(1, 12)),

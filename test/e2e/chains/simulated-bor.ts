@@ -1,7 +1,7 @@
 /**
- * A stand-in for bor, which cannot be built from a registry. It seals blocks, hides the events of a state sync from JSON,
- * has no witnesses by hash, and has a `bor_` method.
- * Its blocks are executed by Drover's own rule set, so it tests the pipeline and not the rules.
+ * A simulated bor node, because the real one cannot be built from a package registry. It seals blocks, hides
+ * state sync events from JSON, serves no witnesses by hash, and has a `bor_` method. Its blocks are executed
+ * with Drover's own rule set, so it tests the pipeline and not the rules.
  */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
@@ -55,7 +55,7 @@ export async function startSimulatedBor(genesisText: string, producer: Wallet) {
     const transactions = raws.map((raw) => decodeTransaction(fromHex(raw)))
     const senders = transactions.map((one) => recoverSender(one) as Uint8Array)
     const own = genesis.config.rulesAt(number, timestamp)
-    // The producer knows its address before there is a seal to recover it from.
+    // The producer's address is needed before there is a seal to recover it from.
     const rules = { ...own, set: { ...own.set, feeRecipient: () => fromHex(producer.address) } }
     const block = sealBlock({ header, transactions, senders, ommers: [] }, { ...genesis, rules, view })
     const seal = fromHex(await producer.account.sign({ hash: block.header.hash }))

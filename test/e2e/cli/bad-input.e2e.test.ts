@@ -1,6 +1,6 @@
 /**
- * Common mistakes of users. Each one ends with an exit code and one clear line that names the mistake.
- * Nothing hangs and no data is lost.
+ * Common user mistakes. Each must end with an exit code and one clear line that names the mistake, without a
+ * hang or data loss.
  */
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -49,29 +49,49 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ['an invalid number', ['gateway', '--replicas', 'a:1', '--port', 'x'], 2, /--port.*whole number/],
   ['a duration without a unit', ['dev', '--block-time', '5'], 2, /--block-time.*250ms/],
   ['a genesis without its client', ['dev', '--genesis', 'genesis.json'], 2, /add --client/],
-  ['a folder as the socket of a client', ['dev', '--client', `ipc:${dir}`], 2, /there is no socket/],
-  ['a client that does not run', ['dev', '--client', 'ws://127.0.0.1:1/key'], 2, /answers at 127.0.0.1:1 \(/],
+  ['a directory as the execution client socket', ['dev', '--client', `ipc:${dir}`], 2, /there is no socket/],
+  [
+    'an execution client that is not running',
+    ['dev', '--client', 'ws://127.0.0.1:1/key'],
+    2,
+    /answers at 127.0.0.1:1 \(/,
+  ],
   [
     'a port out of range',
     ['master', '--client', 'ws://127.0.0.1:99999/key'],
     2,
     /--client .*not a valid URL/,
   ],
-  ['the data of a client without it', ['dev', '--datadir', besideClient], 2, /give --client again/],
-  ['a history that is no number', ['dev', '--block-history', '100k'], 2, /--block-history takes a number/],
   [
-    'a copy without a client',
+    'an attached data directory without --client',
+    ['dev', '--datadir', besideClient],
+    2,
+    /give --client again/,
+  ],
+  [
+    'a block history that is not a number',
+    ['dev', '--block-history', '100k'],
+    2,
+    /--block-history takes a number/,
+  ],
+  [
+    'state sync without an execution client',
     ['replica', ...replicaArgs({}), '--state-sync'],
     2,
     /add --masters or --state-sync-enode/,
   ],
   [
-    'a URL for a link',
+    'a URL as a link address',
     ['replica', ...replicaArgs({ 'state-from': 'http://r1:8555' })],
     2,
     /--state-from.*is a URL/,
   ],
-  ['a check of a folder without a store', ['check', '--datadir', join(dir, 'typo')], 1, /typo has no store/],
+  [
+    'a check of a directory without a store',
+    ['check', '--datadir', join(dir, 'typo')],
+    1,
+    /typo has no store/,
+  ],
   ['a missing config file', ['gateway', '--config', join(dir, 'none.json')], 2, /config file .*none\.json/],
   [
     'a config file that is not JSON',
@@ -115,20 +135,25 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     /Arbitrum/,
   ],
   [
-    'a data folder below a file',
+    'a data directory below a file',
     ['replica', ...replicaArgs({ datadir: join(genesisFile, 'x') })],
     1,
     /genesis\.json.*(not-a-directory|not-writable)/s,
   ],
-  ['a feed folder below a file', ['feed', 'serve', '--datadir', join(genesisFile, 'x')], 1, /genesis\.json/],
+  [
+    'a feed directory below a file',
+    ['feed', 'serve', '--datadir', join(genesisFile, 'x')],
+    1,
+    /genesis\.json/,
+  ],
   [
     'an invalid address',
     ['feed', 'serve', '--datadir', join(dir, 'f1'), '--listen', 'nonsense'],
     1,
-    /nonsense\\" is no address/,
+    /invalid address \\"nonsense/,
   ],
   [
-    'a feed that every machine could write',
+    'a feed that any machine could write to',
     ['feed', 'serve', '--datadir', join(dir, 'f2'), '--listen', '0.0.0.0:0'],
     1,
     /would be open to every process.*--secret-file.*door\/open/,
@@ -140,38 +165,38 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     /has 7 characters: take at least 16/,
   ],
   [
-    'one secret for all rights',
+    'the same secret for all permissions',
     ['feed', 'serve', '--datadir', join(dir, 'f3'), '--secret', SECRET, '--trim-secret', SECRET],
     2,
     /every process of the cluster could trim/,
   ],
   [
-    'a secret in a file that is not there',
+    'a missing secret file',
     ['feed', 'inspect', '--feed', '127.0.0.1:1', '--secret-file', join(dir, 'no.secret')],
     2,
     /--secret-file .*no\.secret cannot be read/,
   ],
   [
-    'a feed to trim without the right to',
+    'trimming a feed without permission',
     ['feed', 'trim', '--feed', '127.0.0.1:1', '--before', '1'],
     2,
     /lets only operators trim/,
   ],
   [
-    'no gateway to ask for its status',
+    'the status of an unreachable gateway',
     ['status', '--gateway', 'http://127.0.0.1:1'],
     1,
     /no gateway answers at http:\/\/127\.0\.0\.1:1/,
   ],
   [
-    'no feed to inspect',
+    'inspecting an unreachable feed',
     ['feed', 'inspect', '--feed', `unix:${join(dir, 'nobody')}`],
     1,
-    /no process answers at unix:/,
+    /cannot connect to unix:/,
   ],
 ]
 
-test('every command reports mistakes in its options, files and folders', {
+test('every command reports mistakes in its options, files and directories', {
   timeout: scaled(400_000),
 }, async (t) => {
   for (const [what, args, code, message] of cases) {
@@ -181,12 +206,12 @@ test('every command reports mistakes in its options, files and folders', {
       assert.equal(run.code, code)
       assert.doesNotMatch(run.output, /^\s+at /m, 'no stack trace for a user’s mistake')
       const said = run.output.split('\n').filter((line) => message.test(line))
-      assert.equal(said.length, 1, `said once:\n${run.output}`)
+      assert.equal(said.length, 1, `expected the message exactly once:\n${run.output}`)
     })
   }
 })
 
-test('an unknown DROVER_ variable is named with the nearest known one', async () => {
+test('an unknown DROVER_ variable is reported with the closest known name', async () => {
   process.env['DROVER_BLOCK_TIMES'] = '1s'
   try {
     const { code, output } = await DroverProcess.run('dev')
@@ -197,7 +222,7 @@ test('an unknown DROVER_ variable is named with the nearest known one', async ()
   }
 })
 
-test('a feed host behind a secret lets in the processes that know it, from a file too', {
+test('a feed host with a secret accepts only processes that have it, including from a file', {
   timeout: scaled(60_000),
 }, async () => {
   const secretFile = file('cluster.secret', `${SECRET}\n`)
@@ -209,14 +234,16 @@ test('a feed host behind a secret lets in the processes that know it, from a fil
     const known = await DroverProcess.run('feed', 'inspect', ...feed, '--secret', SECRET)
     assert.match(known.output, /^feed [0-9a-f]{32}: positions 0 to -1/m)
     const unknown = await DroverProcess.run('feed', 'inspect', ...feed)
-    assert.match(unknown.output, /no secret: the host has one.*feed\/refused/)
+    assert.match(unknown.output, /no secret: the server requires one.*feed\/rejected/)
     assert.equal(unknown.code, 1)
   } finally {
     await host.stop()
   }
 })
 
-test('ports and folders that others hold are named', { timeout: scaled(60_000) }, async () => {
+test('a port or directory that another process holds is named in the error', {
+  timeout: scaled(60_000),
+}, async () => {
   const taken = createServer()
   const port = await freePort()
   await new Promise<void>((resolve) => taken.listen(port, '127.0.0.1', resolve))
@@ -230,12 +257,12 @@ test('ports and folders that others hold are named', { timeout: scaled(60_000) }
   )
   try {
     const gateway = await DroverProcess.run('gateway', '--replicas', 'unix:/nowhere', '--port', String(port))
-    assert.match(gateway.output, new RegExp(`${port} is taken.*net/port-in-use`))
+    assert.match(gateway.output, new RegExp(`${port} is already in use.*net/port-in-use`))
     const replica = await DroverProcess.run(
       'replica',
       ...replicaArgs({ port: String(port), datadir: join(dir, 'r2') }),
     )
-    assert.match(replica.output, new RegExp(`${port} is taken.*net/port-in-use`))
+    assert.match(replica.output, new RegExp(`${port} is already in use.*net/port-in-use`))
     await feed.start()
     const held = await DroverProcess.run(
       'feed',
@@ -245,7 +272,7 @@ test('ports and folders that others hold are named', { timeout: scaled(60_000) }
       '--listen',
       `unix:${join(dir, 'fs2')}`,
     )
-    assert.match(held.output, /another process .* writes the feed.*feed\/held/)
+    assert.match(held.output, /another process .* has locked the feed.*feed\/held/)
     const address = await DroverProcess.run(
       'feed',
       'serve',
@@ -254,14 +281,14 @@ test('ports and folders that others hold are named', { timeout: scaled(60_000) }
       '--listen',
       `unix:${join(dir, 'fs')}`,
     )
-    assert.match(address.output, /is taken.*net\/port-in-use/)
+    assert.match(address.output, /is already in use.*net\/port-in-use/)
   } finally {
     taken.close()
     await feed.stop()
   }
 })
 
-test('bad requests and foreign chains', needs('anvil'), async (t) => {
+test('a cluster rejects bad requests and mismatched chains', needs('anvil'), async (t) => {
   const anvil = await Anvil.start(genesisFile, '--block-time', '0.3')
   let cluster: Cluster | undefined
   try {
@@ -272,12 +299,14 @@ test('bad requests and foreign chains', needs('anvil'), async (t) => {
       await waitFor(`${url} to be ready`, 20_000, async () =>
         (await fetch(`${url}/ready`)).ok ? true : undefined,
       )
-    await t.test('the gateway answers bad requests like geth', () => badRequests(cluster?.gateway.url ?? ''))
-    await t.test('so does a replica', () => badRequests(replica.url))
-    await t.test('the address of a replica in place of the feed', async () => {
+    await t.test('the gateway responds to bad requests like geth', () =>
+      badRequests(cluster?.gateway.url ?? ''),
+    )
+    await t.test('a replica responds to bad requests like geth', () => badRequests(replica.url))
+    await t.test('a replica address given as the feed is rejected', async () => {
       const link = `unix:${join(cluster?.dir ?? '', 'r1.sock')}`
       const { output, code } = await DroverProcess.run('feed', 'inspect', '--feed', link)
-      assert.match(output, /has no door "feed".*check the address.*feed\/refused/)
+      assert.match(output, /has no service "feed".*check the address.*feed\/rejected/)
       assert.doesNotMatch(output, /^\s+at /m)
       assert.equal(code, 1)
     })
@@ -294,7 +323,7 @@ test('bad requests and foreign chains', needs('anvil'), async (t) => {
       JSON.stringify({ ...genesis, config: { ...genesis.config, chainId: 5 } }),
     )
 
-    await t.test('a replica with another genesis than its feed', async () => {
+    await t.test("a replica whose genesis differs from its feed's is rejected", async () => {
       const { output, code } = await DroverProcess.run(
         'replica',
         ...replicaArgs({ genesis: other, feed, datadir: join(dir, 'r3') }),
@@ -302,7 +331,7 @@ test('bad requests and foreign chains', needs('anvil'), async (t) => {
       assert.match(output, /replica\/foreign-genesis/)
       assert.equal(code, 1)
     })
-    await t.test('a master whose client is on another chain', async () => {
+    await t.test('a master whose execution client is on another chain is rejected', async () => {
       const args = [
         '--client',
         anvil.webSocket,
@@ -319,7 +348,7 @@ test('bad requests and foreign chains', needs('anvil'), async (t) => {
       assert.match(output, /chain 31337 .*chain 5.*master\/foreign-client/s)
       assert.equal(code, 1)
     })
-    await t.test('a store of another cluster', async () => {
+    await t.test('a store from another cluster is rejected', async () => {
       await replica.process.stop()
       const second = new DroverProcess(
         'feed',
@@ -389,7 +418,7 @@ async function badRequests(url: string): Promise<void> {
   const exact = '{"jsonrpc":"2.0","id":9007199254740993,"method":"eth_chainId"}'
   assert.match(await (await post(url, exact)).text(), /"id":9007199254740993,"result":"0x7a69"/)
   assert.equal(await (await post(url, '{"jsonrpc":"2.0","method":"eth_chainId"}')).text(), '')
-  assert.equal(await (await post(url, '')).text(), '', 'no body, no answer, as geth')
+  assert.equal(await (await post(url, '')).text(), '', 'an empty body must get an empty response, as in geth')
   assert.equal((await answer(url, 'eth_getBlockByNumber', ['0xfffffff', false])).result, null)
 
   assert.equal((await post(url, 'x'.repeat(6_000_000))).status, 413)

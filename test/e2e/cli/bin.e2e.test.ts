@@ -23,7 +23,7 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 const BIN = join(import.meta.dirname, '..', '..', '..', 'bin', 'drover.mjs')
 const WAIT_MS = 60_000
 
-/** The first on the PATH that is older than 24; npm puts the packages' own before it. */
+/** The first Node on the PATH that is older than 24. npm puts the Node from the packages ahead of it. */
 const oldNode = (process.env['PATH'] ?? '')
   .split(delimiter)
   .map((folder) => join(folder, 'node'))
@@ -33,7 +33,7 @@ function versionOf(node: string): string {
   return execFileSync(node, ['--version'], { encoding: 'utf8' })
 }
 
-/** A feed host that is ready, with the pid of the process that holds its folder. */
+/** Starts a feed host through the launcher, and waits until it is ready. */
 async function startHost(node: string, dir: string): Promise<{ child: ChildProcess; log: () => string }> {
   const args = ['feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', `unix:${join(dir, 'socket')}`]
   const child = spawn(node, [BIN, ...args], { stdio: ['ignore', 'ignore', 'pipe'] })
@@ -45,7 +45,7 @@ async function startHost(node: string, dir: string): Promise<{ child: ChildProce
 
 const skip = oldNode === undefined ? 'no Node older than 24 on the PATH' : false
 
-test('the real process ends when the one that started it is killed, and in order when it is told to', {
+test('the child process exits when the launcher is killed, and shuts down cleanly on a stop signal', {
   skip,
   timeout: scaled(3 * WAIT_MS),
 }, async () => {
@@ -55,7 +55,7 @@ test('the real process ends when the one that started it is killed, and in order
     const killed = await startHost(oldNode as string, dir)
     started.push(killed.child)
     killed.child.kill('SIGKILL')
-    // The real process holds the pipe of the log. At its end the log is complete, and the folder is free.
+    // The child holds the log pipe. Once that closes, the log is complete and the directory is unlocked.
     await once(killed.child, 'close', { signal: AbortSignal.timeout(scaled(WAIT_MS)) })
     assert.ok(!existsSync(join(dir, 'socket')))
     assert.match(killed.log(), /supervisor gone/)
@@ -67,13 +67,13 @@ test('the real process ends when the one that started it is killed, and in order
     assert.deepEqual([code, signal], [0, null])
     assert.match(told.log(), /"stopping".*SIGTERM/)
   } finally {
-    for (const child of started) child.stderr?.destroy() // a process that is left would hold the test open
+    for (const child of started) child.stderr?.destroy() // a leftover process would keep the test running
     rmSync(dir, { recursive: true, force: true })
   }
 })
 
-test('compiled code is kept in a private folder, and nowhere if others can write to that', {
-  skip: process.platform === 'win32' && 'needs modes of files',
+test('the compile cache uses a private directory, and is disabled if others can write to it', {
+  skip: process.platform === 'win32' && 'needs POSIX file modes',
 }, (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-bin-'))
   t.after(() => rmSync(dir, { recursive: true }))

@@ -1,4 +1,7 @@
-/** The page of a cluster in a real browser, as a newcomer meets it: everything moves, a kill is seen, and the cluster heals. */
+/**
+ * Opens the dashboard in a real browser, as a new user would: it updates live, shows a kill, and shows the
+ * cluster recovering.
+ */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -17,13 +20,13 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 
 const SEEN_MS = 60_000
 const TOKEN = 'a token of 20 letters'
-/** A replica may be back so soon that no look at the page in between sees it gone. */
+/** Records every title, because a replica may restart so quickly that polling never sees it down. */
 const KEEP_TITLES = `
   titles = []
   new MutationObserver(() => titles.push(document.title))
     .observe(document.querySelector('title'), { childList: true })`
 
-/** Waits until the text of an element fits. */
+/** Waits until the text of an element matches. */
 const sees = (page: Page, selector: string, text: RegExp): Promise<string> =>
   waitFor(`${selector} with ${text}`, SEEN_MS, async () => {
     const seen = String(await page.evaluate(`document.querySelector('${selector}')?.textContent`))
@@ -34,7 +37,7 @@ const sees = (page: Page, selector: string, text: RegExp): Promise<string> =>
 const holds = (page: Page, expression: string): Promise<true> =>
   waitFor(expression, SEEN_MS, async () => (await page.evaluate(expression)) === true || undefined)
 
-test('a page shows the way of each block, and what a kill and a reorganisation do', {
+test('the dashboard shows the timeline of each block, and the effects of a kill and a reorg', {
   ...needs('anvil', 'chromium'),
   timeout: scaled(400_000),
 }, async (t) => {
@@ -45,10 +48,10 @@ test('a page shows the way of each block, and what a kill and a reorganisation d
   const browser = await startBrowser()
   try {
     const page = await browser.open(url, { width: 1280, scheme: 'light' })
-    await sees(page, '#verdict h1', /^All is well$/)
+    await sees(page, '#verdict h1', /^Healthy$/)
     await sees(page, '#chosen', /^Block [\d,]+ · \d+ transactions? · .* · users had it after \d+ ms$/)
     await sees(page, '#load', /eth_call/)
-    // Master, two replicas and gateway have a block.
+    // The master, two replicas and the gateway each have a block.
     await holds(page, `document.querySelectorAll('#columns .column .dot').length >= 4`)
 
     await page.evaluate(KEEP_TITLES)
@@ -56,14 +59,18 @@ test('a page shows the way of each block, and what a kill and a reorganisation d
     const worst = await waitFor('a title that names r2', SEEN_MS, async () => {
       const titles = (await page.evaluate('JSON.stringify(titles)')) as string
       return (JSON.parse(titles) as string[]).find((title) =>
-        /^▲ Drover: r2 (is gone|catches up)/.test(title),
+        /^▲ Drover: Replica r2 is (down|catching up)/.test(title),
       )
     })
     assert.ok(worst)
-    await sees(page, '#verdict h1', /^All is well$/)
+    await sees(page, '#verdict h1', /^Healthy$/)
 
     await page.evaluate(`document.querySelector('[data-replace]').click()`)
-    await sees(page, '#events', /The chain replaced 3 blocks\. Users (stayed at|went on to) block [\d,]+\./)
+    await sees(
+      page,
+      '#events',
+      /Reorg replaced 3 blocks\. The served head (stayed at|advanced to) block [\d,]+\./,
+    )
     const struck = await page.evaluate(`document.querySelectorAll('#columns .column.replaced').length`)
     assert.equal(struck, 3)
 
@@ -71,9 +78,9 @@ test('a page shows the way of each block, and what a kill and a reorganisation d
     process.kill(gateway, 'SIGSTOP')
     const dimmed = `getComputedStyle(document.querySelector('#figures')).opacity`
     const title = `document.querySelector('#verdict h1').textContent`
-    await holds(page, `${title} === 'The gateway is gone' && ${dimmed} < 1`)
+    await holds(page, `${title} === 'Gateway is down' && ${dimmed} < 1`)
     process.kill(gateway, 'SIGCONT')
-    await holds(page, `${title} === 'All is well' && ${dimmed} === '1'`)
+    await holds(page, `${title} === 'Healthy' && ${dimmed} === '1'`)
 
     await dev.stop()
     await sees(page, '#verdict h1', /^This page has lost its server$/)
@@ -87,13 +94,13 @@ test('a page shows the way of each block, and what a kill and a reorganisation d
     })
     t.after(() => proxy.close().closeAllConnections())
     proxy.listen(Number(new URL(url).port), '127.0.0.1')
-    await waitFor('the page to try again after a 502', SEEN_MS, () => refused > 1 || undefined)
+    await waitFor('the dashboard to retry after a 502', SEEN_MS, () => refused > 1 || undefined)
   } finally {
     await browser.close()
   }
 })
 
-test('other machines can open the page only with TLS and a token', {
+test('remote access to the dashboard requires TLS and a token', {
   ...needs('openssl'),
   timeout: scaled(200_000),
 }, async () => {
@@ -133,7 +140,7 @@ test('other machines can open the page only with TLS and a token', {
     }
     assert.match(read(), /<form method="post" action="\/login">/)
     const status = JSON.parse(read('-H', `Authorization: Bearer ${TOKEN}`)) as ClusterStatus
-    assert.equal(status.dev, null, 'it offers nothing to break')
+    assert.equal(status.dev, null, 'the dashboard must offer no fault injection')
   } finally {
     await dashboard.stop()
     rmSync(dir, { recursive: true })

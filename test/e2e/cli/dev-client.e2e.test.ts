@@ -1,6 +1,6 @@
 /**
- * `drover dev` beside an anvil that a developer has started, without any genesis file. The cluster follows what
- * tests do with such a client: snapshots, reorganisations, and transactions of accounts without their keys.
+ * `drover dev` attached to an anvil that a developer has started, without a genesis file. The cluster must
+ * follow what test suites do with a dev node: snapshots, reorgs, and transactions from impersonated accounts.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -28,7 +28,7 @@ const [ALICE, BOB, STRANGER, BROKE] = [
 const KEEPER = '0x67346001015f5500005f5260086018f3'
 
 for (const begun of ['by itself', 'with a genesis file'])
-  test(`a cluster follows an anvil begun ${begun} through snapshots, reorganisations and impersonated accounts`, {
+  test(`a cluster follows an anvil started ${begun} through snapshots, reorgs and impersonated accounts`, {
     ...needs('anvil'),
     ...(begun !== 'by itself' && FULL_SIZE_ONLY),
     timeout: scaled(400_000),
@@ -108,18 +108,21 @@ for (const begun of ['by itself', 'with a genesis file'])
       await anvil.rpc('evm_revert', snapshot)
       const { balance } = await anvil.rpc<{ balance: string }>('eth_getProof', ALICE, [], 'latest')
       assert.equal(await result(gateway, 'eth_getBalance', [ALICE, 'latest']), balance, 'at once')
-      await followed('a return to the snapshot, over blocks that anvil called final', contractAddress)
+      await followed(
+        'a revert to the snapshot, past blocks that anvil reported as finalized',
+        contractAddress,
+      )
       await send({ to: contractAddress, value: '0x7' })
       await followed('another block after it', contractAddress)
 
       for (let i = 0; i < 3; i++) await send()
       await anvil.rpc('anvil_reorg', 3, [])
-      await followed('a reorganisation', contractAddress)
+      await followed('a reorg', contractAddress)
 
       await anvil.rpc('anvil_impersonateAccount', STRANGER)
       await anvil.rpc('anvil_setBalance', STRANGER, '0xde0b6b3a7640000')
       await send({ from: STRANGER })
-      await followed('a transaction of an account without its key')
+      await followed('a transaction from an impersonated account')
     } catch (thrown) {
       throw new Error(dev.log.slice(-5_000), { cause: thrown })
     } finally {
@@ -132,7 +135,7 @@ for (const begun of ['by itself', 'with a genesis file'])
 const READER = '0x5f545f5260205ff3'
 
 for (const whose of ['its own anvil', 'a running anvil'])
-  test(`a state that changes without a block is read at once, and blocks go on (${whose})`, {
+  test(`a state change without a block is visible immediately, and later blocks are still followed (${whose})`, {
     ...needs('anvil'),
     timeout: scaled(400_000),
   }, async () => {
@@ -159,7 +162,7 @@ for (const whose of ['its own anvil', 'a running anvil'])
         assert.equal(await result(gateway, method, [...params, 'latest']), answer, `${method} ${params}`)
 
       for (const wei of ['0x1000', '0x2000']) {
-        await result(client, 'anvil_mine', ['0x3']) // the cluster is then behind the client
+        await result(client, 'anvil_mine', ['0x3']) // the cluster now lags behind the node
         await result(client, 'anvil_setBalance', [STRANGER, wei])
         await expect(wei, 'eth_getBalance', STRANGER)
       }
@@ -186,7 +189,7 @@ for (const whose of ['its own anvil', 'a running anvil'])
       await expect(word, 'eth_call', { to: STRANGER })
       assert.doesNotMatch(dev.log, /"level":"error"/)
       if (running !== undefined && process.platform === 'linux') {
-        // A client's address may hold a key, and other users can read command lines.
+        // A node's URL may contain an API key, and other users can read command lines.
         const words = childrenOf(dev.pid).flatMap((child) => child.words)
         assert.ok(words.includes('master'))
         assert.ok(!words.join(' ').includes(new URL(client).host), words.join(' '))

@@ -21,7 +21,7 @@ function childrenWith(pid: number, ...args: readonly string[]): number[] {
   return lines.filter((line) => line.includes(args.join(' '))).map((line) => Number.parseInt(line, 10))
 }
 
-test('a cluster with two masters survives the kill of one, restarts it, and leaves no process behind', {
+test('drover dev with two masters survives the kill of one, restarts it, and leaves no process behind', {
   ...needs('anvil'),
   timeout: scaled(400_000),
 }, async () => {
@@ -34,8 +34,10 @@ test('a cluster with two masters survives the kill of one, restarts it, and leav
     const pid = dev.pid as number
     const number = async (): Promise<number> => Number(await result(gateway, 'eth_blockNumber'))
     const grows = async (): Promise<void> => {
-      const from = await waitFor('an answer', RETURN_MS, number)
-      await waitFor('the head grows', RETURN_MS, async () => ((await number()) > from + 3 ? true : undefined))
+      const from = await waitFor('a response', RETURN_MS, number)
+      await waitFor('the head to advance', RETURN_MS, async () =>
+        (await number()) > from + 3 ? true : undefined,
+      )
     }
     await grows()
     for (const name of ['m1', 'm2', 'r1']) assert.match(dev.log, new RegExp(`^  ${name} +http://`, 'm'))
@@ -43,13 +45,13 @@ test('a cluster with two masters survives the kill of one, restarts it, and leav
     assert.ok(first)
     process.kill(first, 'SIGKILL')
     await grows()
-    await waitFor('m1 runs again', RETURN_MS, () =>
+    await waitFor('m1 to restart', RETURN_MS, () =>
       childrenWith(pid, '--id', 'm1').some((again) => again !== first) ? true : undefined,
     )
     await grows()
     children = childrenWith(pid)
   } finally {
-    // Not `stop`: it kills a supervisor that is slow to stop its children, one after another.
+    // Not `stop`, which would kill a supervisor that is slow to stop its children one after another.
     await dev.kill('SIGTERM')
   }
   assert.ok(children.length >= 6)

@@ -1,4 +1,7 @@
-/** A role that is told to stop before it has started ends in order, although its start goes on for a moment. */
+/**
+ * A role that is asked to stop during startup shuts down cleanly, even though its startup continues for a
+ * moment.
+ */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -22,7 +25,7 @@ const withStore = (role: string, ...more: readonly string[]): string[] => {
 
 const ROLES = {
   'a replica': withStore('replica', '--genesis', genesis),
-  'a replica that copies state': withStore('replica', '--chain-id', '1337', '--state-from', CLOSED_PORT),
+  'a replica that syncs state': withStore('replica', '--chain-id', '1337', '--state-from', CLOSED_PORT),
   'a replica with snapshots': withStore('replica', '--genesis', genesis, '--snapshots', dir),
   'a master': withStore('master', '--client', `ws://${CLOSED_PORT}`, '--genesis', genesis),
   'a master without a genesis': withStore('master', '--client', `ws://${CLOSED_PORT}`),
@@ -32,7 +35,7 @@ const ROLES = {
 }
 
 for (const [name, args] of Object.entries(ROLES))
-  test(`${name} ends in order if its supervisor is gone before the start`, {
+  test(`${name} exits cleanly if its supervisor disconnects during startup`, {
     timeout: scaled(150_000),
   }, async () => {
     const role = new DroverProcess(...args)

@@ -1,4 +1,4 @@
-/** A feed host frees the buffers of its records soon. V8 alone lets tens of megabytes of them pile up. */
+/** A feed host frees record buffers promptly. Left to V8, tens of megabytes of them would accumulate. */
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -14,10 +14,10 @@ import { scaled } from '#test/support/wait.ts'
 const RECORD_BYTES = 400_000
 const WARMING_RECORDS = 10
 const RECORDS = 200
-/** The rise is below 1 MB, and 30 MB if the host leaves its buffers to V8. */
+/** Memory grows by less than 1 MB, or by 30 MB if the host leaves its buffers to V8. */
 const RISE_BYTES_MAX = 15_000_000
 
-test('the memory of a feed host hardly rises while it takes 80 MB of records', {
+test('the memory of a feed host stays flat while it appends 80 MB of records', {
   skip: process.platform !== 'linux',
   timeout: scaled(150_000),
 }, async (t) => {

@@ -1,4 +1,7 @@
-/** A replica joins the cluster of `drover dev` with one address, pauses, and stops, while a user asks the gateway. */
+/**
+ * A replica joins a `drover dev` cluster through one contact address, is paused, and stops, while a user
+ * sends requests to the gateway.
+ */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -21,7 +24,7 @@ import { untilServing } from './serving.ts'
 const WAIT_MS = 60_000
 
 test(
-  'a replica with one address serves, serves again after a pause, and stops without a failed request',
+  'a replica that joins through one address serves, recovers from a pause, and leaves without a failed request',
   needs('anvil'),
   async (t) => {
     installCommittedCore()

@@ -1,6 +1,6 @@
 /**
- * `drover maintain` with a master that is down for a while, or whose answer is lost. With --wait the command
- * retries.
+ * `drover maintain` against a master that is temporarily down, or whose response is lost. With --wait the
+ * command retries.
  */
 import assert from 'node:assert/strict'
 import { createServer } from 'node:http'
@@ -13,8 +13,8 @@ const LEASE = '00000000000000a1'
 const COMMAND = ['--', process.execPath, '-e', 'process.exit(3)']
 
 /**
- * Starts a fake master that grants every request. It first hangs up on some requests, or gives them another
- * answer.
+ * Starts a fake master that grants every request. For the first few requests it closes the connection, or
+ * sends a different response.
  */
 async function withMaster(
   hangUps: number,
@@ -47,7 +47,7 @@ async function withMaster(
   }
 }
 
-test('a request is retried until --wait is over if the master hangs up', () =>
+test('drover maintain retries until --wait expires if the master closes the connection', () =>
   withMaster(2, async (url, asked) => {
     const { code, output } = await DroverProcess.run(
       'maintain',
@@ -63,7 +63,7 @@ test('a request is retried until --wait is over if the master hangs up', () =>
     assert.ok(asked.includes('end'))
   }))
 
-test('without --wait a failure is reported at once, and the command does not run', () =>
+test('drover maintain without --wait fails immediately and does not run the command', () =>
   withMaster(1, async (url, asked) => {
     const { code, output } = await DroverProcess.run('maintain', '--master', url, ...COMMAND)
     assert.equal(code, 1, output)
@@ -71,7 +71,7 @@ test('without --wait a failure is reported at once, and the command does not run
     assert.deepEqual(asked, ['begin'])
   }))
 
-test('the command does not run if the answer names no lease', () =>
+test('drover maintain does not run the command if the response contains no lease', () =>
   withMaster(
     1,
     async (url, asked) => {
@@ -83,7 +83,7 @@ test('the command does not run if the answer names no lease', () =>
     { status: 200, body: '{"jsonrpc":"2.0","id":null,"error":{"code":-32600,"message":"invalid request"}}' },
   ))
 
-test('a master that needs a secret is reported with the option that gives it', () =>
+test('drover maintain names the option to set if the master requires a secret', () =>
   withMaster(
     1,
     async (url) => {

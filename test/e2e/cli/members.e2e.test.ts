@@ -1,4 +1,4 @@
-/** A gateway whose members change in their file: it goes on, and SIGHUP ends nothing. */
+/** A gateway keeps running when its members file changes, and SIGHUP does not terminate it. */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -8,7 +8,7 @@ import type { GatewayStatus } from '#gateway/status/status.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { waitFor } from '#test/support/wait.ts'
 
-test('a gateway takes new members from its file, and goes on after SIGHUP', async () => {
+test('a gateway reloads its members file and survives SIGHUP', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-members-'))
   const file = join(dir, 'members.json')
   const [first, second, master] = ['r1', 'r2', 'm1'].map((name) => `unix:${join(dir, name)}`)

@@ -1,4 +1,4 @@
-/** `npm start` runs `drover dev` below a shell, which does not pass a SIGTERM on. */
+/** `npm start` runs `drover dev` under a shell, which does not forward SIGTERM. */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
@@ -12,13 +12,13 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 const MAIN = join(import.meta.dirname, '..', '..', '..', 'src', 'cli', 'main.ts')
 const WAIT_MS = 60_000
 
-test('a cluster cleans up when the shell of its npm has ended', {
+test('drover dev cleans up when the shell that npm started exits', {
   ...needs('anvil'),
   timeout: scaled(3 * WAIT_MS),
 }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-npm-'))
   const ports = `--port ${await freePort()} --dashboard-port ${await freePort()}`
-  // The second command keeps the shell from becoming the process itself.
+  // The second command prevents the shell from replacing itself with the process (exec).
   const shell = spawn('sh', ['-c', `"${process.execPath}" "${MAIN}" dev ${ports}; true`], {
     env: { ...process.env, npm_lifecycle_event: 'start', TMPDIR: dir },
     stdio: ['ignore', 'pipe', 'inherit'],
@@ -30,7 +30,7 @@ test('a cluster cleans up when the shell of its npm has ended', {
     const folders = (): string[] => readdirSync(dir).filter((name) => name.startsWith('drover-'))
     assert.ok(folders().length > 0)
     shell.kill('SIGKILL')
-    await waitFor('its folders to go', WAIT_MS, () => (folders().length === 0 ? true : undefined))
+    await waitFor('its directories to be removed', WAIT_MS, () => (folders().length === 0 ? true : undefined))
   } finally {
     shell.stdout.destroy()
     rmSync(dir, { recursive: true, force: true })

@@ -1,4 +1,7 @@
-/** The tarball of `npm pack`, installed in an empty folder by the machine's own Node, without the clone's packages. */
+/**
+ * Installs the `npm pack` tarball in an empty directory with the machine's own Node, without the clone's
+ * packages, and runs it.
+ */
 import assert from 'node:assert/strict'
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -41,7 +44,7 @@ async function run(cwd: string, command: string, ...words: readonly string[]): P
   return (await promisify(execFile)(command, words, { cwd, env })).stdout
 }
 
-test('the package runs a cluster and its page in an empty folder', async (t) => {
+test('the installed package runs a cluster and its dashboard in an empty directory', async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover package '))
   t.after(() => rmSync(dir, { recursive: true, force: true }))
   await run(ROOT, 'npm', 'pack', '--pack-destination', dir)
@@ -61,7 +64,7 @@ test('the package runs a cluster and its page in an empty folder', async (t) => 
     assert.ok(existsSync(join(dir, 'node_modules', 'drover', 'node_modules', name, 'package.json')), name)
   assert.equal(await run(dir, 'npx', ...DROVER, '--version'), `drover ${ownRelease()}\n`)
 
-  await t.test('its own chain', needs('anvil'), async () => {
+  await t.test('drover dev runs its own chain', needs('anvil'), async () => {
     await using dev = await startDev(dir, '--datadir=own')
     const transfer = { from: DEV_ACCOUNTS[0], to: DEV_ACCOUNTS[1], value: '0x1' }
     const trace = await waitFor('a trace', WAIT_MS, () =>
@@ -79,8 +82,8 @@ test('the package runs a cluster and its page in an empty folder', async (t) => 
     )
   })
 
-  await t.test("a geth's chain", needs('geth'), async () => {
-    // As docs/operations.md makes a test chain.
+  await t.test('drover dev follows the chain of a geth node', needs('geth'), async () => {
+    // Create a test chain as docs/operations.md describes.
     const genesis = await run(dir, GETH, '--dev', 'dumpgenesis')
     writeFileSync(join(dir, 'genesis.json'), genesis.replace('"bogotaTime":0,', ''))
     await run(dir, GETH, '--datadir=geth', 'init', 'genesis.json')
@@ -100,12 +103,12 @@ test('the package runs a cluster and its page in an empty folder', async (t) => 
   })
 })
 
-/** Resolves when the cluster has served three blocks. */
+/** Starts `drover dev`, and resolves when the cluster has served three blocks. */
 async function startDev(dir: string, ...more: readonly string[]) {
   const [port, pagePort] = [await freePort(), await freePort()]
   const words = [...DROVER, 'dev', '--replicas=1', `--port=${port}`, `--dashboard-port=${pagePort}`, ...more]
   const npx = spawn('npx', words, { cwd: dir, env, stdio: ['ignore', 'pipe', 'inherit'] })
-  // Each process of the cluster holds the pipe, so it closes when all have ended.
+  // Every process of the cluster holds the pipe, so it closes when all have exited.
   const closed = once(npx, 'close')
   const stop = async (): Promise<void> => {
     npx.kill('SIGTERM')

@@ -1,10 +1,13 @@
-/** `drover dev` says that it is ready after a few seconds, even if a member has not caught up or is not linked yet. */
+/**
+ * Waits until a `drover dev` cluster really serves. The command reports ready after a few seconds even if a
+ * member has not caught up or connected yet.
+ */
 import { fetchStatus } from '#cli/dashboard/status.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const SERVING_MS = 60_000
 
-/** Waits until the gateway has a head, can ask the client, and routes to this many replicas. */
+/** Waits until the gateway has a head, can reach the execution client, and routes to this many replicas. */
 export async function untilServing(gateway: string, replicas: number): Promise<void> {
   await waitFor('the cluster to serve', SERVING_MS, async () => {
     const status = await fetchStatus(gateway)

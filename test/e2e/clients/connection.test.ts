@@ -1,4 +1,7 @@
-/** The cases that a healthy cluster does not show. The test plays the gateway. */
+/**
+ * Tests the resuming connection of clients/ in cases that a healthy cluster never produces. The test acts as
+ * the gateway.
+ */
 import assert from 'node:assert/strict'
 import { on, once } from 'node:events'
 import type { AddressInfo } from 'node:net'
@@ -37,7 +40,7 @@ async function rig(t: TestContext, options?: ConnectionOptions) {
         }),
     }
   }
-  /** What the listener has heard once all earlier messages have arrived. */
+  /** Returns what the listener has received, once all earlier messages have arrived. */
   const allHeard = async (): Promise<unknown[]> => {
     await Promise.all([connection.request('eth_chainId'), next().then((call) => call.answer())])
     return heard
@@ -50,7 +53,7 @@ async function rig(t: TestContext, options?: ConnectionOptions) {
   }
 }
 
-test('a cursor is tried again at a busy gateway; a refused one is reported as a gap, and events go on', async (t) => {
+test('a cursor is retried at a busy gateway; a rejected cursor is reported as a gap, and events continue', async (t) => {
   const { subscribe, next, allHeard } = await rig(t)
   subscribe()
   const first = await next()
@@ -69,7 +72,7 @@ test('a cursor is tried again at a busy gateway; a refused one is reported as a 
   assert.deepEqual(await allHeard(), ['one', 'GapError', 'two'])
 })
 
-test('a loss before the first cursor is a gap too', async (t) => {
+test('a disconnect before the first cursor is reported as a gap', async (t) => {
   const { subscribe, next, allHeard } = await rig(t)
   subscribe()
   const first = await next()
@@ -79,14 +82,14 @@ test('a loss before the first cursor is a gap too', async (t) => {
   assert.deepEqual(await allHeard(), ['GapError'])
 })
 
-test('a refused subscription ends with an error', async (t) => {
+test('a rejected subscription ends with an error', async (t) => {
   const { subscribe, next, allHeard } = await rig(t)
   subscribe()
   ;(await next()).refuse(-32602)
   assert.deepEqual(await allHeard(), ['Error'])
 })
 
-test('a subscription that is ended before it is granted hears nothing, and ends at the gateway too', async (t) => {
+test('a subscription cancelled before its confirmation delivers nothing and is unsubscribed at the gateway', async (t) => {
   const { connection, subscribe, next, allHeard } = await rig(t)
   connection.unsubscribe(subscribe())
   const first = await next()
@@ -96,7 +99,7 @@ test('a subscription that is ended before it is granted hears nothing, and ends 
   assert.deepEqual(await allHeard(), [])
 })
 
-test('a request that is too long fails alone, and the others are repeated', async (t) => {
+test('an oversized request fails alone, and the other requests are retried', async (t) => {
   const { connection, next } = await rig(t)
   const [short, long] = [connection.request('short'), connection.request('long', ['0'.repeat(99)])]
   await next()
@@ -105,7 +108,7 @@ test('a request that is too long fails alone, and the others are repeated', asyn
   assert.deepEqual([(await short).result, (await long).error?.code], ['0xa', -32600])
 })
 
-test('a silent gateway is left for the next one, and a request does not wait for ever', async (t) => {
+test('the connection fails over from a silent gateway, and requests time out', async (t) => {
   const left = Promise.withResolvers<string>()
   const { connection } = await rig(t, { silenceMs: 20, timeoutMs: 20, onDisconnect: left.resolve })
   assert.match(await left.promise, /a$/)
@@ -113,7 +116,7 @@ test('a silent gateway is left for the next one, and a request does not wait for
   assert.equal((await connection.request('eth_chainId')).error?.code, -32002)
 })
 
-test('a gateway that is cut off from its cluster is left for the next one', async (t) => {
+test('the connection fails over from a gateway that is cut off from its cluster', async (t) => {
   const left = Promise.withResolvers<string>()
   const { next } = await rig(t, { silenceMs: 200, onDisconnect: left.resolve })
   const probe = await next()
@@ -122,10 +125,10 @@ test('a gateway that is cut off from its cluster is left for the next one', asyn
   probe.socket.on('message', heard)
   probe.refuse(-32005)
   assert.match(await left.promise, /a$/)
-  assert.equal(heard.mock.callCount(), 0, 'at once, and not after a further probe')
+  assert.equal(heard.mock.callCount(), 0, 'it must fail over immediately, without another probe')
 })
 
-test('a poll of a filter is not repeated, because its lost answer may have had changes', async (t) => {
+test('a filter poll is not retried, because its lost response may have contained changes', async (t) => {
   const { connection, next } = await rig(t)
   const polled = connection.request('eth_getFilterChanges', ['0x1'])
   ;(await next()).socket.close()

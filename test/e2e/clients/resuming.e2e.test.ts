@@ -1,4 +1,7 @@
-/** The transports of clients/ lose their gateway, and still hear what a subscriber of geth hears. */
+/**
+ * The transports in clients/ lose their gateway, and must still receive the same events as a subscriber of
+ * geth.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { Log } from 'ethers'
@@ -16,7 +19,7 @@ function textOf({ blockHash, data, removed }: Pick<Log, 'blockHash' | 'data' | '
   return `${blockHash} ${Number(data)} ${removed ? 'removed' : 'new'}`
 }
 
-test('viem and ethers resume their subscriptions by themselves', needs('geth'), async (t) => {
+test('the viem and ethers transports resume their subscriptions automatically', needs('geth'), async (t) => {
   await using chain = await startTokenChain({ replicas: 1 })
   const { gateway, replicas } = chain.cluster
   const url = gateway.url.replace('http', 'ws')
@@ -44,7 +47,7 @@ test('viem and ethers resume their subscriptions by themselves', needs('geth'), 
     async () =>
       /^drover_subscription_active 4$/m.exec(await (await fetch(`${gateway.url}/metrics`)).text())?.[0],
   )
-  await Promise.all([client.getChainId(), provider.getBlockNumber()]) // the first cursors come before these answers
+  await Promise.all([client.getChainId(), provider.getBlockNumber()]) // the first cursors arrive before these responses
 
   const withoutGateway = async (signal: NodeJS.Signals, change: () => Promise<void>): Promise<void> => {
     await gateway.process.kill(signal)
@@ -64,11 +67,11 @@ test('viem and ethers resume their subscriptions by themselves', needs('geth'), 
     )
   }
 
-  await t.test('the gateway stops before the first event', async () => {
+  await t.test('subscriptions resume when the gateway stops before the first event', async () => {
     await withoutGateway('SIGTERM', () => chain.grow())
     for (const { heads } of [viem, ethers]) assert.deepEqual(heads, [2, 3])
   })
-  await t.test('the gateway is killed, and the chain is reorganised meanwhile', async () => {
+  await t.test('subscriptions resume when the gateway is killed and the chain reorgs meanwhile', async () => {
     await withoutGateway('SIGKILL', () => chain.reorg(2))
     assert.equal(viem.logs.filter((log) => log.endsWith('removed')).length, 4)
     for (const { heads } of [viem, ethers]) assert.deepEqual(heads.slice(-2), [4, 5])

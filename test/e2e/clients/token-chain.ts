@@ -1,4 +1,7 @@
-/** A geth whose blocks have logs of one token, and a cluster that follows it. The caller makes each block. */
+/**
+ * Test fixture: a geth whose blocks contain the logs of one token, and a cluster that follows it. The caller
+ * triggers each block.
+ */
 import { type BuiltBlock, Devnet, type Hex } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { contract, fund, Wallet } from '#test/e2e/geth/wallet.ts'
@@ -14,13 +17,13 @@ export interface TokenChain extends AsyncDisposable {
   readonly geth: GethNode
   readonly genesisFile: string
   readonly cluster: Cluster
-  /** The present branch, from block 1 on. */
+  /** The canonical chain, starting at block 1. */
   readonly blocks: readonly BuiltBlock[]
-  /** Adds a block that mints for each holder, and has these transactions too. */
+  /** Adds a block that mints tokens for each holder and also includes the given transactions. */
   grow(more?: readonly Hex[]): Promise<void>
-  /** Replaces the last blocks by a branch that is one longer, in one move of the head. */
+  /** Replaces the last `depth` blocks with a branch that is one block longer, in a single head change. */
   reorg(depth: number): Promise<void>
-  /** Waits until the newest block is served there. Default: at the gateway. */
+  /** Waits until `url` serves the newest block. Default: the gateway. */
   served(url?: string): Promise<void>
 }
 
@@ -32,7 +35,7 @@ export async function startTokenChain(options: {
 }): Promise<TokenChain> {
   const minter = new Wallet('minter')
   const token = { [TOKEN]: { balance: '0x0', code: contract('Token').runtime } }
-  // The first node goes back to build other branches. The second one only sees the results.
+  // The first node rewinds to build other branches. The second only sees the results.
   const net = await Devnet.start({
     alloc: { ...fund(minter, ...(options.funded ?? [])), ...token },
     nodes: 2,

@@ -90,9 +90,10 @@ test('viem and ethers work through the gateway', {
 })
 
 /**
- * Mints 1,000 tokens, transfers 7, and checks that the watcher hears both. Neither library tells when its watcher
- * has begun, so empty mints come first, until one is heard.
- * @returns the number of all events
+ * Mints 1,000 tokens, transfers 7, and checks that the watcher receives both events. Neither library reports
+ * when its watcher has started, so empty mints are sent first until one is received.
+ *
+ * @returns the total number of events
  */
 async function mintAndTransfer(
   write: (name: string, args: readonly unknown[]) => Promise<void>,
@@ -101,7 +102,7 @@ async function mintAndTransfer(
 ): Promise<number> {
   let empty = 0
   for (const end = performance.now() + scaled(HEARD_MS_MAX); heard.length === 0; empty++) {
-    assert.ok(performance.now() < end, 'the watcher begins')
+    assert.ok(performance.now() < end, 'the watcher did not start')
     await write('mint', [owner, 0n])
   }
   await write('mint', [owner, 1_000n])
@@ -135,7 +136,7 @@ async function useViem(url: string, transport: Transport): Promise<void> {
   const heard: unknown[] = []
   const stop = reader.watchContractEvent({
     ...{ address, abi, eventName: 'Transfer', pollingInterval: 50 },
-    // One poll may bring the logs of several blocks.
+    // One poll may return the logs of several blocks.
     onLogs: (logs) => heard.push(...logs.map((log) => (log as unknown as Transfer).args.value)),
     onError: (error) => heard.push(error),
   })
@@ -202,7 +203,10 @@ async function useEthers(provider: JsonRpcApiProvider, { mayRepeat = false } = {
     assert.equal((await contract.queryFilter('Transfer', 0)).length, count)
     await assert.rejects(method('transfer').staticCall(holder, 10n ** 30n), /balance/)
     const before = await provider.getBlockNumber()
-    assert.ok(((await provider.getBlock('latest'))?.number ?? -1) >= before, 'the head never steps back')
+    assert.ok(
+      ((await provider.getBlock('latest'))?.number ?? -1) >= before,
+      'the head must never move backwards',
+    )
   } finally {
     provider.destroy()
   }

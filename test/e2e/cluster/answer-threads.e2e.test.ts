@@ -1,6 +1,6 @@
 /**
- * A replica with several answer threads on one port. No thread answers at an older head than another has
- * shown.
+ * A replica with several RPC threads on one port. No thread may respond at an older head than another has
+ * already served.
  */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
@@ -22,7 +22,7 @@ const BLOCKS = 40
 const BLOCK_MS = 100
 const WAIT_MS = 30_000
 
-test('answer threads', rigNeeds(), async (t) => {
+test('a replica with several RPC threads', rigNeeds(), async (t) => {
   const rig = await openRig({
     blockTimeMs: BLOCK_MS,
     replicas: 1,
@@ -34,16 +34,18 @@ test('answer threads', rigNeeds(), async (t) => {
     assert.ok(replica)
 
     await t.test('a gateway has a stream to each thread, and counts them as one replica', async () => {
-      await waitFor('a stream to each thread, and all of it routable', WAIT_MS, async () => {
+      await waitFor('a routable stream to each thread', WAIT_MS, async () => {
         const status = (await (await fetch(`${gateway.url}/status`)).json()) as GatewayStatus
         const one = status.replicas.at(-1)
         return one?.streams === THREADS && one.phase === 'ready' && one.routable ? true : undefined
       })
     })
-    await t.test('a head that one thread has shown is never followed by a lower one from another', () =>
-      neverBack(replica.url, 'each on connections of their own'),
+    await t.test('the head never moves backwards across threads', () =>
+      neverBack(replica.url, 'each on its own connection'),
     )
-    await t.test('the same through a gateway', () => neverBack(gateway.url, 'over their links'))
+    await t.test('the head never moves backwards through a gateway', () =>
+      neverBack(gateway.url, 'over their links'),
+    )
     await t.test('every thread reports the metrics of all threads', async () => {
       const before = await counted(replica.url)
       for (let i = 0; i < 60; i++) await asker(replica.url).ask({ fresh: true })
@@ -51,11 +53,12 @@ test('answer threads', rigNeeds(), async (t) => {
       await waitFor('all calls to be counted', WAIT_MS, async () =>
         (await counted(replica.url)) >= before + 60 ? true : undefined,
       )
-      // Each request uses a new connection, which can reach any thread. So does each request for the metrics.
+      // Each request, including those for the metrics, uses a new connection and can therefore reach any
+      // thread.
       for (let i = 0; i < 12; i++) assert.equal((await counted(replica.url)) - before, 60)
     })
     await t.test(
-      "V8's helpers give way to the threads that apply and answer",
+      "V8's helper threads have a lower priority than the sync and RPC threads",
       { skip: process.platform !== 'linux' || getPriority() > 0 },
       () => {
         const { pid } = replica.process
@@ -64,27 +67,30 @@ test('answer threads', rigNeeds(), async (t) => {
         for (const id of helpers) assert.ok(getPriority(Number(id)) > getPriority(pid))
       },
     )
-    await t.test('a port of another process is refused by name, although ports can be shared', async () => {
-      const { code, output } = await DroverProcess.run(
-        ...['replica', '--id', 'second', '--genesis', rig.genesisFile, '--feed', 'unix:/nowhere'],
-        ...[
-          '--datadir',
-          join(rig.dir, 'second'),
-          '--port',
-          new URL(replica.url).port,
-          '--log-format',
-          'text',
-        ],
-      )
-      assert.equal(code, 1)
-      assert.match(output, /is taken: stop the process there or choose another port/)
-    })
+    await t.test(
+      'a port held by another process is reported as in use, although threads share ports',
+      async () => {
+        const { code, output } = await DroverProcess.run(
+          ...['replica', '--id', 'second', '--genesis', rig.genesisFile, '--feed', 'unix:/nowhere'],
+          ...[
+            '--datadir',
+            join(rig.dir, 'second'),
+            '--port',
+            new URL(replica.url).port,
+            '--log-format',
+            'text',
+          ],
+        )
+        assert.equal(code, 1)
+        assert.match(output, /is already in use: stop the process there or choose another port/)
+      },
+    )
   } finally {
     await rig.close()
   }
 })
 
-/** Empty if the thread has ended. */
+/** Returns the name of a thread, or an empty string if it has exited. */
 function threadName(id: string): string {
   try {
     return readFileSync(`/proc/${id}/comm`, 'utf8')
@@ -93,7 +99,7 @@ function threadName(id: string): string {
   }
 }
 
-/** A replica that has just started gets many blocks at once. From here on they come one by one. */
+/** Waits until blocks arrive one at a time. A replica that has just started applies many at once. */
 async function atHead(url: string): Promise<void> {
   await waitFor('a head that grows as the chain does', WAIT_MS, async () => {
     const before = Number(await result(url, 'eth_blockNumber'))
@@ -103,8 +109,8 @@ async function atHead(url: string): Promise<void> {
 }
 
 /**
- * Sends requests over many connections, one at a time. No answer may be at an older head than the previous
- * one.
+ * Sends requests over many connections, one at a time, and checks that no response is at an older head than
+ * the previous one.
  */
 async function neverBack(url: string, where: string): Promise<void> {
   await atHead(url)
@@ -112,7 +118,7 @@ async function neverBack(url: string, where: string): Promise<void> {
   const first = Number(await result(url, 'eth_blockNumber'))
   let highest = first
   let answers = 0
-  // Each request starts after the previous answer, so a lower head is a step back.
+  // Each request starts after the previous response, so a lower head is a regression.
   for (let turn = 0; highest < first + BLOCKS || answers <= BLOCKS; turn++) {
     const number = await (askers[turn % CONNECTIONS] as Asker).ask()
     assert.ok(number >= highest, `head ${number} after ${highest}, ${where}`)
@@ -127,7 +133,7 @@ interface Asker {
   close(): void
 }
 
-/** A client with its own keep-alive connection. */
+/** Creates a caller with its own keep-alive connection. */
 function asker(url: string): Asker {
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   return {

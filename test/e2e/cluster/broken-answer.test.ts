@@ -1,4 +1,7 @@
-/** A long answer that cannot be finished must not look whole to its client, and operators must see that there are such answers. */
+/**
+ * A streamed response that cannot be completed must not look complete to the caller, and must be counted so
+ * that operators see it.
+ */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'node:test'
@@ -30,7 +33,7 @@ const BODY = '{"jsonrpc":"2.0","id":1,"method":"eth_getLogs","params":[{}]}'
 const BEGINNING = '{"jsonrpc":"2.0","id":1,"result":["the first page"'
 const REQUEST = `POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: ${BODY.length}\r\n\r\n${BODY}`
 
-/** All that a client receives until its connection ends. */
+/** Returns everything that a caller receives until its connection closes. */
 async function receive(
   { handle, gate, onBroken }: Pick<Serving, 'handle' | 'gate' | 'onBroken'>,
   clock: VirtualClock,
@@ -55,7 +58,7 @@ function assertBroken(received: string): void {
   assert.ok(received.endsWith(`\r\n${BEGINNING}\r\n`), `the last chunk is missing: ${received}`)
 }
 
-test('a gateway ends the connection of an answer that its replica cannot finish, and counts it', async () => {
+test('a gateway closes the connection and counts it when a replica aborts a streamed response', async () => {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const scope = openScope('test')
@@ -64,10 +67,10 @@ test('a gateway ends the connection of an answer that its replica cannot finish,
   const stream: ByteStream = {
     next() {
       const page = pages.shift()
-      if (page === undefined) throw new Error('its block was reorganised away')
+      if (page === undefined) throw new Error('its block was reorged out')
       return [page]
     },
-    cancel: () => assert.fail('it broke off before'),
+    cancel: () => assert.fail('the response was already aborted'),
   }
   replica.answer = (body, { head }) => ({ ...echoHead(body, head), items: [{ kind: 'streamed', stream }] })
   const meter = createMeterRegistry()
@@ -88,7 +91,7 @@ test('a gateway ends the connection of an answer that its replica cannot finish,
   await scope.close()
 })
 
-test('a replica ends the connection of an answer whose next page fails, and counts it', async () => {
+test('a replica closes the connection and counts it when the next page of a response fails', async () => {
   const clock = createVirtualClock()
   const scope = openScope('test')
   const chain = createChainBuilder()
@@ -109,7 +112,7 @@ test('a replica ends the connection of an answer whose next page fails, and coun
       openStore: () => store,
       applier: { post: () => {}, onMessage: (take) => take({ kind: 'opened' }) },
       transport: createMemoryTransport(clock),
-      // Every call is too long for the answer thread.
+      // Every call takes too long for the RPC thread.
       clock: { ...clock, nowMs: () => clock.nowMs() + 100 * ++looks },
       renderMetrics: () => meter.render(),
       compute: failingAfterOnePage(),

@@ -1,4 +1,7 @@
-/** Replicas are drained, renewed and killed under load: no request through the gateway fails. */
+/**
+ * Replicas are drained, have their RPC threads replaced, and are killed under load. No request through the
+ * gateway may fail.
+ */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import test from 'node:test'
@@ -12,15 +15,15 @@ import { waitFor } from '#test/support/wait.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
 const CLIENTS = 6
-/** After each round of four requests. */
+/** Pause after each round of four requests. */
 const PAUSE_MS = sized(150, 0)
 const WAIT_MS = 30_000
-/** Requests answered between two steps, so that each step happens under load. */
+/** Requests to complete between two steps, so that each step happens under load. */
 const REQUESTS_BETWEEN = 100
-/** A loop of 200,000 or 500,000 rounds. It runs in a compute thread. */
+/** A loop of 200,000 or 500,000 iterations. It runs in a compute worker. */
 const HEAVY = { data: `0x63${sized('00030d40', '0007a120')}5b6001900380600557602a5f5260205ff3` }
 
-/** A client that sends one request after another and records all failures. */
+/** A caller that sends one request after another and records all failures. */
 class Client {
   answers = 0
   readonly failures: string[] = []
@@ -60,11 +63,11 @@ class Client {
   }
 }
 
-test('replicas come and go', rigNeeds(), async (t) => {
+test('no request fails while replicas leave and return', rigNeeds(), async (t) => {
   const rig = await openRig({
     blockTimeMs: 200,
     replicas: 2,
-    replicaOptions: ['--rpc-evm-timeout', '30s'], // threads of low priority get little time on a busy machine
+    replicaOptions: ['--rpc-evm-timeout', '30s'], // low-priority threads get little CPU on a busy machine
   })
   let clients: Client[] = []
   try {
@@ -76,7 +79,7 @@ test('replicas come and go', rigNeeds(), async (t) => {
     const answers = (): number => clients.reduce((sum, client) => sum + client.answers, 0)
     const noneFailed = async (): Promise<void> => {
       const from = answers()
-      await waitFor(`${REQUESTS_BETWEEN} more answers`, WAIT_MS, () =>
+      await waitFor(`${REQUESTS_BETWEEN} more responses`, WAIT_MS, () =>
         answers() - from >= REQUESTS_BETWEEN ? true : undefined,
       )
       assert.deepEqual(
@@ -98,7 +101,7 @@ test('replicas come and go', rigNeeds(), async (t) => {
         await noneFailed()
       }
     })
-    await t.test('the answer threads of a replica are renewed', async () => {
+    await t.test('the RPC threads of a replica are replaced', async () => {
       const pid = replicas[0]?.process.pid
       const { code, output } = await DroverProcess.run('drain', '--threads-only', '--datadir', folder(0))
       assert.equal(code, 0, output)
@@ -115,7 +118,7 @@ test('replicas come and go', rigNeeds(), async (t) => {
       await allReady(gateway.url)
       await noneFailed()
     })
-    await t.test('`drover drain` reports a folder without a running replica', async () => {
+    await t.test('`drover drain` reports a directory without a running replica', async () => {
       const { code, output } = await DroverProcess.run('drain', '--datadir', join(rig.dir, 'nobody'))
       assert.equal(code, 1)
       assert.match(output, /no replica runs on .*nobody: give the folder/)

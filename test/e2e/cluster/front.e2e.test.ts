@@ -1,4 +1,7 @@
-/** Three gateways before two independent clusters of one chain. Clients hop between them, and every answer is judged. */
+/**
+ * A group of three gateways in front of two independent clusters of one chain. Callers switch between the
+ * gateways, and every response is checked for consistency.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { startCluster } from '#test/support/cluster.ts'
@@ -14,7 +17,7 @@ import { CHANGING_ACCOUNT, openGethRig } from './geth-rig.ts'
 
 const NUMBER = { jsonrpc: '2.0', id: 1, method: 'eth_blockNumber' }
 
-test('gateways with one control store', needs('geth'), async (t) => {
+test('a gateway group that shares one control store', needs('geth'), async (t) => {
   await using ends = new AsyncDisposableStack()
   const rig = await openGethRig(
     { blockTimeMs: 500, replicas: 1, masterOptions: () => ['--cluster', 'herd'] },
@@ -44,7 +47,7 @@ test('gateways with one control store', needs('geth'), async (t) => {
   const switchTo = (...words: string[]) =>
     DroverProcess.run('switch', ...words, ...front.control, '--control-timeout=60s')
 
-  await t.test('go on while their coordinator is paused', async () => {
+  await t.test('keeps serving while its coordinator is paused', async () => {
     const coordinator = await front.coordinator()
     coordinator.signal('SIGSTOP')
     await grows(coordinator === front.gateways[0] ? second : first, 2).finally(() =>
@@ -52,7 +55,7 @@ test('gateways with one control store', needs('geth'), async (t) => {
     )
     await front.serving()
   })
-  await t.test('switch to another cluster, and say why they cannot', async () => {
+  await t.test('switches to another cluster, and reports a switch that times out', async () => {
     const cluster = (await statusAt(first)).cluster === 'spare' ? 'herd' : 'spare'
     const { output } = await switchTo('--cluster', cluster)
     assert.match(output, new RegExp(`the gateways serve ${cluster}/1`))
@@ -61,7 +64,7 @@ test('gateways with one control store', needs('geth'), async (t) => {
       /have not switched within/,
     )
   })
-  await t.test('serve the other cluster when the masters of the served one are dead', async () => {
+  await t.test('fails over to the other cluster when the masters of the served one die', async () => {
     const { cluster } = await statusAt(first)
     for (const master of (cluster === 'spare' ? spare : rig.cluster).masters) await master.kill('SIGKILL')
     await waitFor(
@@ -71,27 +74,34 @@ test('gateways with one control store', needs('geth'), async (t) => {
     )
     await grows(second, 2)
   })
-  await t.test('have shown one head all along', async () => {
+  await t.test('has served one consistent head throughout', async () => {
     const { counts, violations } = await clients.stop()
     t.diagnostic(JSON.stringify(counts))
     assert.deepEqual(violations, [])
     assert.ok(counts.requests > 20 && counts.notifications > 0)
   })
-  await t.test('refuse without the store, or mark their answers', async () => {
-    await front.members[0]?.kill('SIGKILL')
-    await waitFor('a refusal', 60_000, async () => (await post(first, NUMBER)).status === 503 || undefined)
-    const socket = overWebSocket([first.replace('http', 'ws')], 0, { subscribing() {}, notified() {} })
-    const refusal = await socket.send(
-      JSON.stringify({ ...NUMBER, method: 'eth_subscribe', params: ['newHeads'] }),
-    )
-    socket.close()
-    assert.match(JSON.stringify(refusal), /-32005/)
-    // Each gateway notices the loss by itself.
-    await waitFor(
-      'a marked answer',
-      60_000,
-      async () => (await post(lenient, NUMBER)).headers.get('x-consistency') === 'session' || undefined,
-    )
-    await grows(lenient, 1)
-  })
+  await t.test(
+    'rejects requests without the control store, or marks responses as session-consistent',
+    async () => {
+      await front.members[0]?.kill('SIGKILL')
+      await waitFor(
+        'a rejection',
+        60_000,
+        async () => (await post(first, NUMBER)).status === 503 || undefined,
+      )
+      const socket = overWebSocket([first.replace('http', 'ws')], 0, { subscribing() {}, notified() {} })
+      const refusal = await socket.send(
+        JSON.stringify({ ...NUMBER, method: 'eth_subscribe', params: ['newHeads'] }),
+      )
+      socket.close()
+      assert.match(JSON.stringify(refusal), /-32005/)
+      // Each gateway detects the loss independently.
+      await waitFor(
+        'a response marked as session-consistent',
+        60_000,
+        async () => (await post(lenient, NUMBER)).headers.get('x-consistency') === 'session' || undefined,
+      )
+      await grows(lenient, 1)
+    },
+  )
 })

@@ -1,4 +1,7 @@
-/** Gateways with a control store before the replicas and masters of running clusters. */
+/**
+ * Test fixture: starts a gateway group and its control store in front of the replicas and masters of running
+ * clusters.
+ */
 import { join } from 'node:path'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { freePort } from '#test/support/free-port.ts'
@@ -13,18 +16,18 @@ export interface TestFront extends AsyncDisposable {
   readonly urls: readonly string[]
   readonly gateways: readonly DroverProcess[]
   readonly members: readonly DroverProcess[]
-  /** The options that name the control store. */
+  /** The command-line options that locate the control store. */
   readonly control: readonly string[]
   coordinator(): Promise<DroverProcess>
-  /** Resolves when each gateway has answered a read. */
+  /** Resolves when each gateway has served a read. */
   serving(): Promise<void>
 }
 
 export interface FrontPlan {
-  /** Further options, one list for each gateway. Default: three gateways. */
+  /** Extra options, one list per gateway. Default: three gateways. */
   readonly gateways?: readonly (readonly string[])[]
   readonly members?: number
-  /** A running control store, in place of members. */
+  /** The address of a running control store, used instead of starting members. */
   readonly store?: string | undefined
 }
 
@@ -114,7 +117,10 @@ export async function statusAt(url: string): Promise<GatewayStatus> {
   return (await (await fetch(`${url}/status`)).json()) as GatewayStatus
 }
 
-/** How many holds at a flip were at most so many milliseconds long, at all these gateways. */
+/**
+ * Returns the cumulative histogram of how long requests were held during head switches, summed over these
+ * gateways and keyed by the upper bound in milliseconds.
+ */
 export async function holdsAt(urls: readonly string[]): Promise<Map<number, number>> {
   const holds = new Map<number, number>()
   for (const url of urls) {
@@ -127,7 +133,7 @@ export async function holdsAt(urls: readonly string[]): Promise<Map<number, numb
   return holds
 }
 
-/** The bound of the bucket in which this share of the holds is reached. */
+/** Returns the upper bound of the histogram bucket that contains the quantile `share`. */
 export function holdMsAtMost(holds: ReadonlyMap<number, number>, share: number): number {
   return [...holds].find(([, count]) => count >= share * (holds.get(Infinity) ?? 0))?.[0] ?? Infinity
 }

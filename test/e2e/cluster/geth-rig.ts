@@ -1,19 +1,23 @@
 /**
- * A cluster on an embedded feed beside geth, for runs that judge balances. anvil is no reference for those: while it
- * mines, it may answer for a block with the state of the next one (findings/).
+ * Test fixture: a cluster with an embedded feed that follows geth, for runs that check balances. anvil is no
+ * reference for those: while it mines, it may serve a block with the state of the next one (findings/).
  */
 import { Network } from '#test/e2e/geth/network.ts'
 import { createScenario } from '#test/e2e/geth/scenario.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import type { RigOptions } from './rig.ts'
 
-/** It gets a withdrawal in each block. */
+/** An account that receives a withdrawal in every block. */
 export const CHANGING_ACCOUNT = '0x00000000000000000000000000000000000051c4'
 
-/** @param start that of another release, which knows the options of its own processes */
+/**
+ * Starts geth and the cluster.
+ *
+ * @param start the `startCluster` of another release, which has the options of its own processes
+ */
 export async function openGethRig(options: RigOptions, ends: AsyncDisposableStack, start = startCluster) {
   const network = await Network.start({
-    clients: 0, // it has no reorganisations, so the cluster can follow the builder
+    clients: 0, // the chain has no reorgs, so the cluster can follow the builder
     blockTimeMs: options.blockTimeMs,
     scenario: createScenario('light'),
   })

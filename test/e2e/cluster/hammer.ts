@@ -1,6 +1,6 @@
 /**
- * A client that sends one request after another and checks the answers. Heads never go back, blocks that were
- * shown stay known, and a batch is read at one block.
+ * A caller that sends one request after another and checks the responses for consistency: the head never
+ * moves backwards, served blocks stay available, and a batch is read at one block.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answer, type RpcAnswer } from '#test/support/json-rpc.ts'
@@ -12,9 +12,9 @@ interface Block {
   readonly hash: string
 }
 
-/** Longer than any request may take. No answer within this time is an error. */
+/** Longer than any request may take. No response within this time is a violation. */
 const ANSWER_MS_MAX = scaled(45_000)
-/** Without a pause, refused connections take the CPU from the gateway that is starting. */
+/** Without a pause, refused connections would take CPU from the gateway while it starts. */
 const RECONNECT_MS = 10
 
 export class Hammer {
@@ -48,11 +48,11 @@ export class Hammer {
         this.#saw(Number(block.number))
         await this.#batch()
         const again = await this.#ask('eth_getBlockByNumber', [block.number, false])
-        if (again.result === null) this.wrongs.push(`block ${block.number} was shown and then unknown`)
+        if (again.result === null) this.wrongs.push(`block ${block.number} was served and later unknown`)
       } catch (thrown) {
-        // The test also kills the gateway, so a refused connection is not an error. A missing answer is.
+        // The test also kills the gateway, so a refused connection is not a violation. A missing response is.
         if ((thrown as Error).name === 'TimeoutError')
-          this.wrongs.push(`no answer within ${ANSWER_MS_MAX} ms`)
+          this.wrongs.push(`no response within ${ANSWER_MS_MAX} ms`)
         else await sleep(RECONNECT_MS)
       }
     }
@@ -75,7 +75,7 @@ export class Hammer {
     ]
     const signal = AbortSignal.timeout(ANSWER_MS_MAX)
     const items: unknown = JSON.parse(await postText(this.#url, JSON.stringify(calls), { signal }))
-    if (!Array.isArray(items)) return // refused as a whole
+    if (!Array.isArray(items)) return // the whole batch was rejected
     const [number, one, other] = (items as readonly RpcAnswer[]).map((item) => item.result)
     if (number === undefined || one === undefined || other === undefined) return
     const blocks = [one as Block, other as Block]

@@ -1,6 +1,6 @@
 /**
- * Heavy calls run in compute threads. They use the block of their batch and do not delay light calls. If too
- * many wait, the rest are refused with an error.
+ * Heavy calls run in compute workers. They use the block of their batch and do not delay light calls. If too
+ * many are queued, the rest are rejected with an error.
  */
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
@@ -22,31 +22,31 @@ function countdown(n: number): string {
 }
 /** About 48 Mgas. */
 const HEAVY = { data: countdown(1_850_000) }
-/** More gas than any call may use. */
+/** An infinite loop, which needs more gas than any call may use. */
 const ENDLESS = { data: '0x5b5f56' }
 const ANSWERED = { status: 200, said: ANSWER }
 const REFUSED = { status: 503, said: -32005 }
 
-test('heavy calls', rigNeeds(), async (t) => {
+test('heavy calls run in compute workers', rigNeeds(), async (t) => {
   const rig = await openRig({
     ...UNCACHED,
     blockTimeMs: 200,
     replicas: 1,
-    lastReplica: ['--rpc-evm-timeout', '30s'], // threads of low priority get little time on a busy machine
+    lastReplica: ['--rpc-evm-timeout', '30s'], // low-priority threads get little CPU on a busy machine
   })
   try {
     const { cluster } = rig
     const replica = cluster.replicas.at(-1)
     assert.ok(replica)
     const places = { replica: replica.url, gateway: cluster.gateway.url }
-    // The gateway shows the block as soon as any of its replicas does, so wait for each place.
+    // The gateway serves the block as soon as any of its replicas does, so wait for each endpoint.
     for (const [name, url] of Object.entries(places))
       await waitFor(`the first block at the ${name}`, WAIT_MS, async () =>
         Number(await result(url, 'eth_blockNumber')) > 0 ? true : undefined,
       )
 
     for (const [name, url] of Object.entries(places)) {
-      await t.test(`a long call is answered like any other, by the ${name}`, async () => {
+      await t.test(`the ${name} serves a long call like any other`, async () => {
         assert.equal(await result(url, 'eth_call', [HEAVY, 'latest']), ANSWER)
         const { error } = await answer(url, 'eth_call', [ENDLESS, 'latest'])
         assert.deepEqual(
@@ -54,9 +54,9 @@ test('heavy calls', rigNeeds(), async (t) => {
           { code: -32000, message: 'out of gas' },
         )
       })
-      await t.test(`a batch with heavy calls is read at one block, by the ${name}`, async () => {
+      await t.test(`the ${name} reads a batch with heavy calls at one block`, async () => {
         const number = { jsonrpc: '2.0', method: 'eth_blockNumber', params: [] }
-        // NUMBER, MSTORE, RETURN after the countdown: the block that the code runs in.
+        // NUMBER, MSTORE, RETURN after the countdown: returns the block that the code runs in.
         const where = { data: countdown(1_000_000).replace('602a5f52', '435f52') }
         const heavy = { jsonrpc: '2.0', method: 'eth_call', params: [where, 'latest'] }
         const batch = [number, heavy, number, heavy, number].map((call, id) => ({ ...call, id }))
@@ -72,8 +72,8 @@ test('heavy calls', rigNeeds(), async (t) => {
         )
       })
     }
-    await t.test('a trace that is too long for memory comes whole from its file', async () => {
-      // An MSTORE at 64 KiB, then JUMPDESTs: each of their steps has all the memory.
+    await t.test('a trace that is too large for memory is streamed in full from its spool file', async () => {
+      // An MSTORE at 64 KiB, then JUMPDESTs: each of their trace steps contains the whole memory.
       const call = { data: `0x5f61ffe052${'5b'.repeat(140)}00` }
       const traced = await result(replica.url, 'debug_traceCall', [
         call,
@@ -82,22 +82,26 @@ test('heavy calls', rigNeeds(), async (t) => {
       ])
       assert.equal((traced as { structLogs: unknown[] }).structLogs.length, 144)
       const spool = join(cluster.dir, `r${cluster.replicas.length}`, 'spool')
-      await waitFor('the file to go', WAIT_MS, () => readdirSync(spool).length === 0 || undefined)
+      await waitFor(
+        'the spool file to be deleted',
+        WAIT_MS,
+        () => readdirSync(spool).length === 0 || undefined,
+      )
     })
     await t.test('light calls do not wait for heavy ones', async () => {
       const crowd = sendHeavy(replica.url, 12)
       for (let i = 0; i < 5; i++) await result(replica.url, 'eth_getBalance', [ACCOUNT, 'latest'])
-      assert.ok(crowd.outcomes.length < 12, 'five light calls were answered before twelve heavy ones')
+      assert.ok(crowd.outcomes.length < 12, 'five light calls must finish before twelve heavy ones')
       const outcomes = await crowd.until(() => crowd.outcomes.length >= 2)
       for (const outcome of outcomes) assert.deepEqual(outcome, ANSWERED)
     })
-    await t.test('when too many calls wait, the next one is refused with a clear error', async () => {
+    await t.test('a call is rejected with a clear error when too many are queued', async () => {
       const crowd = sendHeavy(replica.url, 100)
       const has = (status: number): boolean => crowd.outcomes.some((one) => one.status === status)
       const outcomes = await crowd.until(() => has(200) && has(503))
       for (const outcome of outcomes) assert.deepEqual(outcome, outcome.status === 200 ? ANSWERED : REFUSED)
     })
-    await t.test('heavy calls are counted', async () => {
+    await t.test('the metrics count heavy calls', async () => {
       const metrics = await (await fetch(`${replica.url}/metrics`)).text()
       const count = (outcome: string): number =>
         Number(
@@ -105,7 +109,7 @@ test('heavy calls', rigNeeds(), async (t) => {
             metrics,
           )?.[1],
         )
-      assert.ok(count('completed') >= 12) // four at each place, the trace, and three of the crowds
+      assert.ok(count('completed') >= 12) // four at each endpoint, the trace, and three of the concurrent calls
       assert.ok(count('queue_full') > 0)
     })
   } finally {
@@ -113,7 +117,7 @@ test('heavy calls', rigNeeds(), async (t) => {
   }
 })
 
-/** Sends many heavy calls at once. A busy machine cannot run them all within the time that a call may wait. */
+/** Sends many heavy calls at once. A busy machine cannot run them all within the queue timeout. */
 function sendHeavy(url: string, count: number) {
   const body = { jsonrpc: '2.0', id: 1, method: 'eth_call', params: [HEAVY, 'latest'] }
   const outcomes: { readonly status: number; readonly said: unknown }[] = []
@@ -132,7 +136,7 @@ function sendHeavy(url: string, count: number) {
     /** Cancels the remaining calls as soon as `isEnough` is true. */
     async until(isEnough: () => boolean) {
       try {
-        await waitFor('enough answers to heavy calls', 2 * WAIT_MS, () => isEnough() || undefined)
+        await waitFor('enough responses to heavy calls', 2 * WAIT_MS, () => isEnough() || undefined)
       } finally {
         for (const user of users) user.abort()
         await Promise.all(calls)

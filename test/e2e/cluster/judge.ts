@@ -1,6 +1,6 @@
 /**
- * Checks for a cluster after any fault: the head still grows, every block is on the feed, and replicas match
- * the client exactly.
+ * Assertions for a cluster after any fault: the head still advances, every block is on the feed, and the
+ * replicas match the execution client exactly.
  */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -16,15 +16,16 @@ import { waitFor } from '#test/support/wait.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 
 const RETURN_MS = 60_000
-/** Comparisons before giving up, while stores are still being tidied. */
+/** Comparisons to try before giving up, because stores may still be compacting. */
 const LOOKS_MAX = 60
 const LOOK_EVERY_MS = 500
 
 type Dumped = ReturnType<typeof comparable>
 
+/** Waits until the head at `url` has advanced by `blocks`. */
 export async function grows(url: string, blocks: number): Promise<void> {
   const number = async (): Promise<number> => Number(await result(url, 'eth_blockNumber'))
-  const from = await waitFor(`an answer at ${url}`, RETURN_MS, number)
+  const from = await waitFor(`a response from ${url}`, RETURN_MS, number)
   await waitFor(`${blocks} more blocks at ${url}`, RETURN_MS, async () =>
     (await number()) >= from + blocks ? true : undefined,
   )
@@ -56,10 +57,14 @@ export async function framesOf(cluster: Cluster): Promise<ReadonlyMap<string, nu
   await log.close()
   const highest = Math.max(...numbers)
   for (let number = 1; number <= highest; number++)
-    assert.ok(numbers.has(number), `block ${number} is on the feed`)
+    assert.ok(numbers.has(number), `block ${number} is missing from the feed`)
   return whole
 }
 
+/**
+ * Builds a new replica from the feed, and asserts that every replica's store equals its store, table by
+ * table.
+ */
 export async function likeFromScratch(cluster: Cluster, genesisFile: string): Promise<void> {
   const data = join(cluster.dir, 'scratch')
   const scratch = new DroverProcess(
@@ -69,8 +74,8 @@ export async function likeFromScratch(cluster: Cluster, genesisFile: string): Pr
   )
   await using _ = { [Symbol.asyncDispose]: () => scratch.stop() }
   await scratch.start()
-  await waitFor('the new replica at the end of the feed', RETURN_MS, () =>
-    scratch.log.includes('at the end of the feed') ? true : undefined,
+  await waitFor('the new replica to catch up with the feed', RETURN_MS, () =>
+    scratch.log.includes('caught up with the feed; serving') ? true : undefined,
   )
   const dump = async (dir: string) => {
     const kv = openLmdb({ path: join(dir, 'store'), mode: 'reader', durable: false })
@@ -95,7 +100,7 @@ export async function likeFromScratch(cluster: Cluster, genesisFile: string): Pr
       assert.deepEqual(one[table], expected[table], `${table} of ${names[i]}`)
 }
 
-/** Compares each replica's head and accounts with the client's. The chain must not be growing. */
+/** Compares each replica's head and accounts with the execution client's. The chain must not be growing. */
 export async function exactReplicas(
   cluster: Cluster,
   client: { readonly http: string },

@@ -1,14 +1,17 @@
-/** Other releases for tests: this source with some changes, bundled as the package is. */
+/**
+ * Builds other releases for upgrade tests: this source with some changes, bundled like the published package.
+ */
 import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { bundle, ROOT } from '#tools/release/bundle.ts'
 
-/** The table of the newest versions in src/net/versions.ts. */
+/** Matches the table of the newest versions in src/net/versions.ts. */
 const NEWEST = /(?<=const NEWEST = \{)[^}]*/
 
 /**
- * Writes a release that speaks newer versions of every format into `folder`, which must not exist.
- * @param releases how many releases later: each raises every version by one
+ * Writes a release that uses newer versions of every format into `folder`, which must not exist.
+ *
+ * @param releases how many releases later; each raises every version by one
  */
 export function makeLaterRelease(folder: string, releases: number): Promise<string> {
   return makeRelease(folder, ['net/versions.ts'], (text) =>
@@ -19,8 +22,10 @@ export function makeLaterRelease(folder: string, releases: number): Promise<stri
 }
 
 /**
- * Writes a release into `folder`, which must not exist.
- * @param files paths below src/. @throws if `change` leaves one of them as it is
+ * Writes a modified release into `folder`, which must not exist.
+ *
+ * @param files the files to change, as paths below src/
+ * @throws if `change` leaves one of them unchanged
  */
 export async function makeRelease(
   folder: string,

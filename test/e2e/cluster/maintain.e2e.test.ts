@@ -1,6 +1,6 @@
 /**
- * `drover maintain` with real masters. A command only runs while the other client serves, never two at once,
- * and users notice nothing.
+ * `drover maintain` with real masters. A command runs only while the other execution client serves, two
+ * commands never run at once, and users notice nothing.
  */
 import assert from 'node:assert/strict'
 import { existsSync, readFileSync, rmSync } from 'node:fs'
@@ -19,7 +19,7 @@ interface Status {
   readonly masters: readonly { readonly master: string; readonly why: string | null }[]
 }
 
-test('maintenance under a lease', rigNeeds(), async (t) => {
+test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
   const rig = await openRig({
     ...{ blockTimeMs: 300, masters: 2, replicas: 1 },
     masterOptions: (id) => ['--client-id', `client of ${id}`],
@@ -57,7 +57,8 @@ test('maintenance under a lease', rigNeeds(), async (t) => {
         async () =>
           (await status(url)).masters.some(({ master, why }) => master === id && why === state) || undefined,
       )
-    // A master that pauses for three beats counts as silent. So a lease may be refused even after `bothServe`.
+    // A master that misses three heartbeats counts as silent, so a lease may be rejected even after
+    // `bothServe`.
     const begin = (reason: string, alarmAfterMs: number): Promise<string> =>
       waitFor('a lease', WAIT_MS, async () => {
         const response = await fetch(`${first}/maintenance`, {
@@ -68,14 +69,17 @@ test('maintenance under a lease', rigNeeds(), async (t) => {
         const { lease, error } = (await response.json()) as { lease?: string; error?: string }
         return lease ?? assert.fail(error)
       })
-    /** Runs `meanwhile` during a command under a lease of the first master. The command then ends with `code`. */
+    /**
+     * Runs `meanwhile` during a command that holds a lease of the first master. The command then exits with
+     * `code`.
+     */
     const during = async (code: number, meanwhile: () => Promise<unknown>): Promise<void> => {
       const atWork = join(rig.dir, 'at-work')
       const script = `touch "$0"; while [ -e "$0" ]; do sleep 0.1; done; exit ${code}`
       const done = maintain(first, '--wait', `${scaled(60)}s`, '--', 'sh', '-c', script, atWork)
       try {
-        // Wait for the command, not only for the lease: the lease is on the feed before `drover maintain` has
-        // its answer.
+        // Wait for the command, not only for the lease: the lease is on the feed before `drover maintain`
+        // receives its response.
         await waitFor('the command', WAIT_MS, () => existsSync(atWork) || undefined)
         await leasesAt(second, 1)
         await meanwhile()
@@ -88,10 +92,13 @@ test('maintenance under a lease', rigNeeds(), async (t) => {
       await leasesAt(second, 0)
     }
 
-    await t.test('a command runs while the other client serves; its exit code comes back', async () => {
-      await bothServe()
-      await during(3, () => grows(gateway.url, 2))
-    })
+    await t.test(
+      'a command runs while the other execution client serves, and its exit code is passed through',
+      async () => {
+        await bothServe()
+        await during(3, () => grows(gateway.url, 2))
+      },
+    )
     await t.test('two simultaneous commands run one after the other', async () => {
       await bothServe()
       const both = await Promise.all(
@@ -118,7 +125,7 @@ test('maintenance under a lease', rigNeeds(), async (t) => {
         })
       },
     )
-    await t.test('if the operator is gone too, the lease ends when the client serves again', async () => {
+    await t.test('a lease without a holder ends when the execution client serves again', async () => {
       await bothServe()
       await begin('a reboot', 60_000)
       await masters[0]?.kill('SIGKILL')
@@ -127,7 +134,7 @@ test('maintenance under a lease', rigNeeds(), async (t) => {
       await leasesAt(second, 0)
     })
     await t.test(
-      'without another serving client, maintenance is refused with the reason, unless the operator overrides it',
+      'maintenance is rejected with a reason if no other execution client serves, unless it is forced',
       async () => {
         await bothServe()
         await masters[1]?.kill('SIGKILL')
@@ -141,13 +148,13 @@ test('maintenance under a lease', rigNeeds(), async (t) => {
       },
     )
     await t.test(
-      'the operator is warned if the other client fails, and an abandoned lease is released',
+      'the operator is warned if the other execution client fails, and an abandoned lease is released',
       async () => {
         await bothServe()
         const lease = await begin('a long one', 500)
-        await fetch(`${first}/maintenance?lease=${lease}`) // the holder of a lease must keep asking for its status
+        await fetch(`${first}/maintenance?lease=${lease}`) // the holder of a lease must keep polling its status
         await masters[1]?.kill('SIGKILL')
-        for (const alarm of ['too few clients serve', 'longer than was said'])
+        for (const alarm of ['too few execution clients are serving', 'longer than announced'])
           await masters[0]?.logged(new RegExp(`${alarm}.*${lease}`))
         assert.equal((await maintain(first, '--release', lease)).code, 0)
         await leasesAt(first, 0)
@@ -155,7 +162,7 @@ test('maintenance under a lease', rigNeeds(), async (t) => {
         await masters[1]?.start()
       },
     )
-    await t.test('the errors for invalid requests name the mistake', async () => {
+    await t.test('an invalid maintenance request gets an error that names the mistake', async () => {
       assert.match((await maintain(first)).output, /what shall be done/)
       assert.match((await maintain(first, '--release', 'x')).output, /16 hex digits/)
       assert.match((await maintain('http://127.0.0.1:9', '--status')).output, /maintain\/no-master/)

@@ -1,11 +1,13 @@
-/** Counts the bytes that masters have written to a feed: useful frames, repeated ones and incomplete ones. */
+/**
+ * Counts the bytes that masters have published to a feed, split into useful, duplicate and incomplete frames.
+ */
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 
 export interface Published {
-  /** Bytes of all parts of frames. */
+  /** Total bytes of all frame parts. */
   readonly frameBytes: number
-  /** Bytes that no reader needs: repeated frames, and parts of frames that were never completed. */
+  /** Bytes that no reader needs: duplicate frames, and parts of frames that were never completed. */
   readonly wastedBytes: number
   /** Number of complete frames. */
   readonly frames: number
@@ -17,7 +19,7 @@ export interface Published {
 
 const READ_BYTES = 4e6
 
-/** Opens a cluster's feed on its own connection for `look`. */
+/** Opens a separate connection to a cluster's feed for the duration of the callback. */
 export async function onFeed<T>(
   cluster: { openFeed(): Promise<RecordLog> },
   look: (log: RecordLog) => Promise<T>,
@@ -59,7 +61,7 @@ export async function publishedSince(log: RecordLog, from: number): Promise<Publ
 
 const LEADER_LOOKS_BACK = 300
 
-/** The producer of the newest part of a frame. */
+/** Returns the producer of the newest frame part. */
 export async function newestProducer(log: RecordLog): Promise<string | undefined> {
   const { first, next } = await log.bounds()
   let producer: string | undefined

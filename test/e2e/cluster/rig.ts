@@ -34,7 +34,7 @@ export interface RigOptions {
 }
 
 export interface KafkaRigOptions extends RigOptions {
-  /** With 3 brokers each record is on all of them, and is acknowledged when two have it. */
+  /** With 3 brokers each record is replicated to all of them, and is acknowledged once two have it. */
   readonly brokers?: 1 | 3
   readonly blocks?: 'full' | 'light'
 }
@@ -46,21 +46,21 @@ interface Keeper {
 }
 
 export interface Rig {
-  /** A folder for further files of a test. */
+  /** A directory for the test's own files. */
   readonly dir: string
   readonly genesisFile: string
   readonly cluster: Cluster
   /** An execution client that has every block, and that no test disturbs. */
   readonly reference: { readonly http: string }
-  /** Accounts that transactions change. */
+  /** Accounts that the generated transactions change. */
   readonly accounts: readonly string[]
   readonly keeper: Keeper
-  /** Stops blocks and transactions. */
+  /** Stops producing blocks and transactions. */
   quiet(): Promise<void>
   close(): Promise<void>
 }
 
-/** A rig whose clients and brokers can be disturbed too. */
+/** A rig that also allows fault injection into its execution clients and brokers. */
 export interface KafkaRig extends Rig {
   readonly network: Network
   readonly brokers: readonly [KafkaBroker, ...KafkaBroker[]]
@@ -76,11 +76,11 @@ const RICH = '0x3635c9adc5dea00000'
 export function rigName(): RigName {
   const name = process.env['DROVER_TEST_RIG'] ?? 'embedded'
   if (name !== 'embedded' && name !== 'kafka')
-    throw new Error(`there is no rig ${name}: choose embedded or kafka`)
+    throw new Error(`unknown rig ${name}: choose embedded or kafka`)
   return name
 }
 
-/** Options for node:test. */
+/** Returns the node:test options that skip a test if the rig's programs are missing. */
 export function rigNeeds(on: RigName = rigName()): { skip?: string } {
   return on === 'kafka' ? needs('kafka', 'geth') : needs('anvil')
 }
@@ -112,7 +112,7 @@ async function openEmbeddedRig(options: RigOptions): Promise<Rig> {
       async quiet() {
         clearInterval(traffic)
         await answer(anvil.http, 'evm_setIntervalMining', [0])
-        // A block may be under way. anvil mines one at a time, so this one comes after it.
+        // A block may be in progress. anvil mines one at a time, so this one comes after it.
         await anvil.mine()
       },
       close: () => closed(ends),
@@ -135,7 +135,7 @@ export async function openKafkaRig(options: KafkaRigOptions): Promise<KafkaRig> 
         blockTimeMs: Math.max(options.blockTimeMs, GETH_BLOCK_TIME_MS_MIN),
         alloc: Object.fromEntries(DEV_ACCOUNTS.map((account) => [account, { balance: RICH }])),
       }),
-      ...brokers.map((broker) => broker.start()), // start all brokers first: the master creates the topic with as many copies as there are brokers
+      ...brokers.map((broker) => broker.start()), // start all brokers first: the master creates the topic with one replica per broker
     ])
     ends.push(() => network.stop())
     network.begin()
@@ -164,7 +164,7 @@ export async function openKafkaRig(options: KafkaRigOptions): Promise<KafkaRig> 
   })
 }
 
-/** The master that published the newest frame, and its client. */
+/** Returns the master that published the newest frame, and its execution client. */
 export async function leaderOf({ cluster, network }: KafkaRig): Promise<{
   readonly name: string
   readonly master: DroverProcess
@@ -177,7 +177,7 @@ export async function leaderOf({ cluster, network }: KafkaRig): Promise<{
   return { name, master, client }
 }
 
-/** The broker that leads the partition and handles all appends and reads. */
+/** Returns the broker that leads the partition and handles all appends and reads. */
 export function leadingBrokerOf({ brokers, cluster }: KafkaRig): Promise<KafkaBroker> {
   return leadingBroker(brokers, topicOf(parseKafkaAddress(cluster.feedAddress), DEVNET_CHAIN_ID))
 }
@@ -196,7 +196,7 @@ async function closed(ends: (() => unknown)[]): Promise<void> {
   for (const end of ends.splice(0).toReversed()) await end()
 }
 
-/** Writes the log of each process to a file in a folder. */
+/** Writes the log of each process to a file in `dir`. */
 export function keepLogs({ cluster }: KafkaRig, dir: string): void {
   mkdirSync(dir, { recursive: true })
   const all = [...cluster.masters, ...cluster.replicas.map(({ process }) => process), cluster.gateway.process]

@@ -1,6 +1,6 @@
 /**
- * Upgrades a cluster twice, one process after the other, in two orders. The later releases are copies of the source with raised versions. A
- * client sees no more than plain restarts.
+ * Performs two rolling upgrades of a cluster, in different orders. The later releases are copies of the
+ * source with raised format versions. Callers must see nothing worse than plain restarts.
  */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -23,13 +23,13 @@ import { openRig, rigNeeds } from './rig.ts'
 
 const WAIT_MS = 30_000
 const POLL_EVERY_MS = 100
-/** Of a feed that this release began. */
+/** The schema version of a feed that this release created. */
 const SCHEMA = RECORD_VERSIONS_WRITTEN.to
 
-/** Polls the head and the nonce of an account that sends transactions all the time. Neither may go back. */
+/** Polls the head, and the nonce of an account that sends transactions continuously. Neither may decrease. */
 class Client {
   answers = 0
-  /** True while the gateway itself starts: then a request may find no listener, or no replica. */
+  /** True while the gateway itself starts, when a request may find no listener or no replica. */
   isGatewayAway = true
   readonly wrongs: string[] = []
   readonly #url: string
@@ -67,7 +67,7 @@ class Client {
   }
 }
 
-test('a cluster is upgraded one process after the other', {
+test('a cluster keeps serving through rolling upgrades', {
   ...rigNeeds('embedded'),
   timeout: scaled(400_000), // a busy machine takes minutes for all the starts
 }, async (t) => {
@@ -100,31 +100,34 @@ test('a cluster is upgraded one process after the other', {
     const onFeedAddress = ['--feed', cluster.feedAddress]
     const raise = ['feed', 'upgrade', ...onFeedAddress, '--gateway', gateway.url]
 
-    await t.test('a release two versions ahead is refused by name', async () => {
+    await t.test('a release two versions ahead is rejected with a version error', async () => {
       const { code, output } = await DroverProcess.runFrom(afterNext, 'feed', 'inspect', ...onFeedAddress)
       assert.notEqual(code, 0)
-      assert.match(output, /version \d+, the host speaks \d+: upgrade the older one/)
+      assert.match(output, /version \d+, but the server supports \d+: upgrade the older one/)
     })
-    await t.test('to the next release, the gateway first and the feed host last', async () => {
-      await replace([gateway.process, ...replicas], next)
-      const { code, output } = await DroverProcess.runFrom(next, ...raise)
-      assert.notEqual(code, 0)
-      assert.match(output, /m1 reads schema \d+ at most, but the new one is \d+: upgrade it first/)
-      await replace([...masters, feed], next)
-    })
+    await t.test(
+      'an upgrade to the next release works with the gateway first and the feed host last',
+      async () => {
+        await replace([gateway.process, ...replicas], next)
+        const { code, output } = await DroverProcess.runFrom(next, ...raise)
+        assert.notEqual(code, 0)
+        assert.match(output, /m1 reads schema \d+ at most, but the new one is \d+: upgrade it first/)
+        await replace([...masters, feed], next)
+      },
+    )
     await t.test('a master that cannot write the schema of the feed does not start', async () => {
       const master = cluster.master
       await master.stop()
       await master
         .from(afterNext)
         .start()
-        .catch(() => {}) // it may end before it is ready
+        .catch(() => {}) // it may exit before it is ready
       assert.notEqual(await master.ended(), 0)
-      await master.logged(/run "drover feed upgrade" of the release before this one/)
+      await master.logged(/run "drover feed upgrade" with the previous release/)
       await master.from(next).start()
       await untilLinked(gateway.url, WAIT_MS)
     })
-    await t.test('masters write the old schema until an operator raises it', async () => {
+    await t.test('masters write the old schema until an operator upgrades the feed', async () => {
       const before = await recordsOf(cluster, 0)
       assert.deepEqual([...new Set(before.map(({ schema }) => schema))], [SCHEMA])
       const { code, output } = await DroverProcess.runFrom(next, ...raise)
@@ -135,13 +138,13 @@ test('a cluster is upgraded one process after the other', {
         return writers.has('m1') && writers.has('m2') ? true : undefined
       })
     })
-    await t.test('to the release after that, the feed host first and the gateway last', FULL_SIZE_ONLY, () =>
+    await t.test('a second upgrade works with the feed host first and the gateway last', FULL_SIZE_ONLY, () =>
       replace([feed, ...masters, ...replicas, gateway.process], afterNext),
     )
-    await t.test('clients noticed nothing but the restarts of the gateway', async () => {
+    await t.test('callers noticed nothing but the restarts of the gateway', async () => {
       await client.stop()
       assert.deepEqual(client.wrongs, [])
-      assert.ok(client.answers > 200, `${client.answers} answers`)
+      assert.ok(client.answers > 200, `${client.answers} responses`)
     })
   } finally {
     await client.stop()
@@ -149,7 +152,7 @@ test('a cluster is upgraded one process after the other', {
   }
 })
 
-/** Decoded without a check of the schema, because this release does not read the later ones. */
+/** Decodes the feed's records without checking the schema, because this release rejects later ones. */
 function recordsOf(cluster: Cluster, from: number): Promise<RecordMessage[]> {
   return onFeed(cluster, async (log) => {
     const { next } = await log.bounds()

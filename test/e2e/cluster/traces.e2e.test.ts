@@ -1,4 +1,7 @@
-/** A request is followed from the gateway to the replica that answers it, as a small collector of OpenTelemetry hears it. */
+/**
+ * Distributed tracing: a minimal OpenTelemetry collector follows a request from the gateway to the replica
+ * that serves it.
+ */
 import assert from 'node:assert/strict'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -30,7 +33,7 @@ interface Export {
   }[]
 }
 
-/** Takes OTLP over HTTP in JSON. */
+/** Starts a collector that accepts OTLP over HTTP in JSON. */
 async function openCollector() {
   const spans: Span[] = []
   const server = createServer((request, response) => {
@@ -65,7 +68,7 @@ test('a request has one span at the gateway and one at the replica, in the trace
   try {
     const headers = { 'content-type': 'application/json', traceparent: `00-${TRACE}-${CALLER}-01` }
     const { url } = rig.cluster.gateway
-    await waitFor('an answer', 60_000, async () => {
+    await waitFor('a response', 60_000, async () => {
       const response = await fetch(url, { method: 'POST', headers, body: BODY })
       return response.ok || undefined
     })

@@ -1,7 +1,8 @@
 /**
  * A feed host that deletes old records. `drover status` shows the consequence for each store. Killed masters
- * rejoin from their checkpoints. A master without a checkpoint is refused by name, and can start from a copy
- * of another master's folder. `drover feed trim` never deletes records that a master needs.
+ * rejoin from their checkpoints. A master without a checkpoint is rejected with a specific error, and can
+ * start from a copy of another master's data directory. `drover feed trim` never deletes records that a
+ * master needs.
  */
 import assert from 'node:assert/strict'
 import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -41,7 +42,10 @@ async function feedBytes(cluster: Cluster): Promise<number> {
 }
 const bounds = (cluster: Cluster) => onFeed(cluster, (log) => log.bounds())
 
-test('retention and killed masters', { ...needs('anvil'), timeout: scaled(300_000) }, async (t) => {
+test('a cluster survives feed retention and killed masters', {
+  ...needs('anvil'),
+  timeout: scaled(300_000),
+}, async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-trimmed-'))
   const genesisFile = join(dir, 'genesis.json')
   writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
@@ -74,7 +78,7 @@ test('retention and killed masters', { ...needs('anvil'), timeout: scaled(300_00
   }
   const metric = (place: number, name: string): Promise<number> => metricAt(operators[place] as string, name)
   const bothRanked = (): Promise<true> =>
-    waitFor('both masters to have a place', WAIT_MS, async () => {
+    waitFor('both masters to have a rank', WAIT_MS, async () => {
       const ranks = await Promise.all([0, 1].map((place) => metric(place, 'drover_master_rank')))
       return ranks.toSorted((a, b) => a - b).join() === '0,1' ? true : undefined
     })
@@ -82,7 +86,7 @@ test('retention and killed masters', { ...needs('anvil'), timeout: scaled(300_00
   try {
     await t.test('before any record is deleted, the feed covers all stores', async () => {
       while ((await feedBytes(cluster)) < RETAIN_BYTES / 2) await mine()
-      const output = await waitFor('the replica to know', WAIT_MS, async () => {
+      const output = await waitFor('the replica to report its feed coverage', WAIT_MS, async () => {
         const run = await DroverProcess.run('status', '--gateway', gateway.url)
         return /^r1 .* all of it /m.test(run.output) ? run.output : undefined
       })
@@ -107,7 +111,7 @@ test('retention and killed masters', { ...needs('anvil'), timeout: scaled(300_00
       assert.equal((await bounds(cluster)).first, first)
     })
 
-    await t.test('each start writes a checkpoint to the folder', async () => {
+    await t.test('a master writes a checkpoint to its data directory at each start', async () => {
       const { next } = await bounds(cluster)
       for (const [place, master] of masters.entries()) {
         await master.kill('SIGKILL')
@@ -128,11 +132,11 @@ test('retention and killed masters', { ...needs('anvil'), timeout: scaled(300_00
     })
 
     await t.test(
-      'after records were deleted, the status says so, and for how long each store is covered',
+      'after records are deleted, the status reports it and how long each store is covered',
       async () => {
         while ((await bounds(cluster)).first === 0) await mine()
-        // The beats of the masters fill segments too, so the first position may move at any time.
-        await waitFor('the status to say so', WAIT_MS, async () => {
+        // The masters' heartbeats fill segments too, so the first position may move at any time.
+        await waitFor('the status to report the deletion', WAIT_MS, async () => {
           const { first } = await bounds(cluster)
           const [replica] = (await status()).replicas
           assert.equal(replica?.feedFirst, first)
@@ -148,7 +152,7 @@ test('retention and killed masters', { ...needs('anvil'), timeout: scaled(300_00
     await t.test("the feed host's metrics count stored, appended and deleted records", async () => {
       const ofHost = (name: string): Promise<number> =>
         metricAt(cluster.feedMetrics, `drover_feed_host_${name}`)
-      // Retention drops a segment a moment after the next one has begun, and counts it after that.
+      // Retention drops a segment shortly after the next one is started, and updates the counter afterwards.
       const first = await waitFor('retention to be done', WAIT_MS, async () => {
         const kept = await bounds(cluster)
         assert.equal(await ofHost('first_position'), kept.first)
@@ -167,7 +171,7 @@ test('retention and killed masters', { ...needs('anvil'), timeout: scaled(300_00
     })
 
     await t.test(
-      'both killed masters rejoin the shortened feed and publish the blocks that they missed',
+      'both killed masters rejoin the trimmed feed and publish the blocks that they missed',
       async () => {
         const before = await number()
         for (const master of masters) await master.kill('SIGKILL')
@@ -191,7 +195,7 @@ test('retention and killed masters', { ...needs('anvil'), timeout: scaled(300_00
     )
 
     await t.test(
-      'a master without a checkpoint is refused, and serves with a copy of another master’s folder',
+      'a master without a checkpoint is rejected, and serves from a copy of another master’s data directory',
       async () => {
         await m2.kill('SIGKILL')
         rmSync(join(dir, 'm2', 'feed-checkpoint'))

@@ -1,6 +1,6 @@
 /**
- * Two real masters beside one client. One of them publishes each block, and when the leader is killed, the
- * other takes over.
+ * Two real masters follow one execution client. One of them publishes each block, and when the leader is
+ * killed, the other takes over.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -23,7 +23,7 @@ interface Published {
   readonly producer: string
 }
 
-/** Complete frames in the order of the feed. The position of the last part counts. */
+/** Returns the complete frames in feed order, by the position of their last part. */
 function publishedIn(records: readonly FeedRecord[]): Published[] {
   return records.flatMap(({ producer, body }) =>
     body.kind === 'framePart' && body.index === body.count - 1
@@ -55,7 +55,7 @@ test('two masters publish each block once, and one continues alone', {
     }
     const grows = async (blocks: number): Promise<void> => {
       const number = async (): Promise<number> => Number(await result(gateway.url, 'eth_blockNumber'))
-      const from = await waitFor('an answer', RETURN_MS, number)
+      const from = await waitFor('a response', RETURN_MS, number)
       await waitFor(`${blocks} more blocks`, RETURN_MS, async () =>
         (await number()) >= from + blocks ? true : undefined,
       )
@@ -64,12 +64,12 @@ test('two masters publish each block once, and one continues alone', {
     await t.test('while both run, one of them publishes each block', async () => {
       const serving = async (id: string): Promise<true | undefined> =>
         (await feed()).some((one) => one.producer === id && isServing(one)) ? true : undefined
-      for (const id of ['m1', 'm2']) await waitFor(`${id} serves`, RETURN_MS, () => serving(id))
+      for (const id of ['m1', 'm2']) await waitFor(`${id} to serve`, RETURN_MS, () => serving(id))
       const before = (await feed()).length
       await grows(CALM_BLOCKS)
       const calm = publishedIn((await feed()).slice(before))
-      // On a busy machine a leader may be slower than the grace. Then both publish the block, which is not an
-      // error.
+      // On a busy machine the leader may be slower than the grace period. Both then publish the block, which
+      // is not an error.
       const repeated = repeatedIn(calm)
       assert.ok(
         repeated.length < calm.length / 2,
@@ -77,7 +77,7 @@ test('two masters publish each block once, and one continues alone', {
       )
     })
     await t.test(
-      'when the leader is killed, the other one publishes; the returning master repeats no block',
+      'the other master publishes when the leader is killed, and the restarted master repeats no block',
       async () => {
         for (let i = 0; i < KILLS; i++) {
           const leader = publishedIn(await feed()).at(-1)?.producer
@@ -95,7 +95,7 @@ test('two masters publish each block once, and one continues alone', {
       },
     )
     await t.test(
-      'every block of the client is on the feed after its parent, and no master published a block twice',
+      'every block is on the feed after its parent, and no master published a block twice',
       async () => {
         await rig.quiet()
         const block = async (place: string): Promise<{ number: string; hash: string }> =>
@@ -112,15 +112,15 @@ test('two masters publish each block once, and one continues alone', {
         const places = new Map(published.toReversed().map((one) => [one.hash, published.indexOf(one)]))
         for (let at = number; at >= 1; at--) {
           const place = places.get((await block(`0x${at.toString(16)}`)).hash)
-          assert.ok(place !== undefined, `block ${at} is on the feed`)
+          assert.ok(place !== undefined, `block ${at} is missing from the feed`)
           const { parent } = published[place] as Published
           assert.ok(
             at === 1 || (places.get(parent) ?? place) < place,
-            `the parent of block ${at} is there before`,
+            `the parent of block ${at} must precede it on the feed`,
           )
         }
         const byProducer = Map.groupBy(published, ({ producer }) => producer)
-        assert.deepEqual([...byProducer.keys()].toSorted(), ['m1', 'm2'], 'both have led')
+        assert.deepEqual([...byProducer.keys()].toSorted(), ['m1', 'm2'], 'both masters must have led')
         for (const [producer, own] of byProducer)
           assert.deepEqual(repeatedIn(own), [], `${producer} publishes no block twice`)
       },

@@ -1,4 +1,6 @@
-/** The page names each state of `verdicts/scenes.ts`, and `drover status` uses the same words. */
+/**
+ * The dashboard reports each cluster state in verdicts/cases.ts, and `drover status` uses the same wording.
+ */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -20,7 +22,7 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 import { play, scenesOf } from './verdicts/scenes.ts'
 import { openPage, openStage, PATIENCE_MS } from './verdicts/stage.ts'
 
-test('the page and drover status say what is wrong', {
+test('the dashboard and drover status report each failure state', {
   ...needs('anvil'),
   ...FULL_SIZE_ONLY,
   timeout: scaled(1_200_000),
@@ -40,14 +42,14 @@ test('the page and drover status say what is wrong', {
         )
       }),
     )
-  await t.test('drover status --json prints the document of the page', async () => {
+  await t.test('drover status --json prints the same document as the dashboard', async () => {
     const { output } = await DroverProcess.run('status', '--gateway', url, '--json')
     const { verdict, members } = JSON.parse(output) as ClusterStatus
     assert.equal(verdict.level, 'bad')
     assert.equal(members.map(({ id }) => id).join(), 'client,m1,m2,r1,r2,r3,gateway')
     assert.match(members[3]?.address ?? '', /r1\.sock$/)
   })
-  await t.test('the gateway pushes its status', async () => {
+  await t.test('the gateway pushes its status over a WebSocket', async () => {
     const socket = new WebSocket(`${url.replace('http', 'ws')}/status`)
     const [{ data }] = (await once(socket, 'message')) as [{ data: string }]
     socket.close()
@@ -55,7 +57,7 @@ test('the page and drover status say what is wrong', {
   })
 })
 
-test('beside a running node, reads that only the node can answer are lost with the masters', {
+test('in an attached cluster, reads that need the execution client fail while the masters are down', {
   ...needs('anvil'),
   timeout: scaled(600_000),
 }, async () => {
@@ -72,7 +74,7 @@ test('beside a running node, reads that only the node can answer are lost with t
         const document = await readDocument(page)
         return document.verdict.title === title ? document.verdict : undefined
       })
-    await verdict('All is well')
+    await verdict('Healthy')
     const read = () => answer(gateway, 'eth_getBalance', [`0x${'77'.repeat(20)}`, 'latest'])
     assert.equal((await read()).result, '0x0')
     const master = /^ *m1 +(\S+)/m.exec(dev.log)?.[1] ?? ''
@@ -80,8 +82,8 @@ test('beside a running node, reads that only the node can answer are lost with t
     process.kill(pid, 'SIGSTOP')
     // A paused master would outlive its supervisor, and keep this process alive through the pipe of its log.
     using _ = { [Symbol.dispose]: () => void process.kill(pid, 'SIGCONT') }
-    const { effect } = await verdict('The master is gone')
-    assert.match(effect, /refused, and so are reads that only the client can answer\.$/)
+    const { effect } = await verdict('Master is down')
+    assert.match(effect, /rejected, and so are reads that need the execution client\.$/)
     const { error } = await answer(gateway, 'eth_getBalance', [`0x${'78'.repeat(20)}`, 'latest'])
     assert.equal(error?.code, -32005)
     assert.notEqual((await fetchStatus(gateway)).failedInLastMinute, 0)
@@ -91,7 +93,7 @@ test('beside a running node, reads that only the node can answer are lost with t
   }
 })
 
-test('a cluster whose replicas have not come yet waits for its first block', async () => {
+test('a cluster whose replicas have not connected yet reports that it waits for its first block', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-first-'))
   const url = `http://127.0.0.1:${await freePort()}`
   const gateway = new DroverProcess(
@@ -105,7 +107,7 @@ test('a cluster whose replicas have not come yet waits for its first block', asy
   const page = await openPage(['--gateway', url])
   try {
     await page.says(/^Waiting for the first block$/)
-    await page.says(/^No replica can answer$/)
+    await page.says(/^No replica is available$/)
   } finally {
     await page.close()
     await gateway.stop()

@@ -1,6 +1,6 @@
 /**
- * Maintenance windows of real clients: stalls a client under a lease, and compares the stalls with the leases
- * on the feed.
+ * Helpers for maintenance windows of real execution clients: stalls a client under a lease, and compares the
+ * stalls with the leases on the feed.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -23,8 +23,8 @@ export interface Window {
 }
 
 /**
- * Stops the client of master `place` (from 0) with SIGSTOP for a while, under a lease. The start and end are
- * written to a file in the rig's folder.
+ * Pauses the execution client of master `index` (zero-based) with SIGSTOP for a while, under a lease. The
+ * start and end are written to a file in the rig's directory.
  */
 export function stallUnderLease(
   rig: KafkaRig,
@@ -47,7 +47,7 @@ export function stallUnderLease(
   )
 }
 
-/** Waits until every master reports that its client serves the head. */
+/** Waits until every master reports that its execution client serves the head. */
 export async function allServe({ cluster }: KafkaRig, withinMs: number): Promise<void> {
   const url = `${cluster.operators[0]}/maintenance`
   let said = 'nothing'
@@ -57,17 +57,17 @@ export async function allServe({ cluster }: KafkaRig, withinMs: number): Promise
     const all = masters.length === cluster.masters.length
     return all && masters.every(({ why }) => why === null) ? true : undefined
   }).catch((cause: unknown) => {
-    throw new Error(`${messageOf(cause)}; the first master said ${said}`, { cause })
+    throw new Error(`${messageOf(cause)}; the first master reported ${said}`, { cause })
   })
 }
 
-/** Starts and ends of the stalls in order: `+c1`, `-c1`, …. */
+/** Returns the starts and ends of the stalls in order: `+c1`, `-c1`, …. */
 export function stallsOf(rig: KafkaRig): string[] {
   const file = stallFile(rig)
   return existsSync(file) ? readFileSync(file, 'utf8').split('\n').filter(Boolean) : []
 }
 
-/** Stalls that began before the previous one ended. */
+/** Returns the stalls that started before the previous one ended. */
 export function overlapsIn(stalls: readonly string[]): string[] {
   return stalls.flatMap((line, i) =>
     i % 2 === (line.startsWith('+') ? 0 : 1) && (i % 2 === 0 || line.slice(1) === stalls[i - 1]?.slice(1))
@@ -79,7 +79,7 @@ export function overlapsIn(stalls: readonly string[]): string[] {
 export interface LeaseHistory {
   readonly granted: number
   readonly ended: number
-  /** The reason of each refusal. */
+  /** The reason for each rejection. */
   readonly refusals: readonly string[]
   /** Maximum number of leases open at the same time. */
   readonly openMax: number
@@ -88,7 +88,7 @@ export interface LeaseHistory {
   readonly story: readonly string[]
 }
 
-/** Reads the leases from the feed, like every master. */
+/** Replays the leases from the feed, as every master does. */
 export async function leasesOn(log: RecordLog): Promise<LeaseHistory> {
   const effects: LeaseEffect[] = []
   const story: string[] = []

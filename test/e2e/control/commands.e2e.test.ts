@@ -4,7 +4,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { type RigMember, startControlRig } from './rig.ts'
 
-test('the commands of the control store, with the address of one member', async (t) => {
+test('drover control commands work with the address of one member', async (t) => {
   await using rig = await startControlRig('drover')
   const [seed] = rig.members as [RigMember]
   const flags = ['--control', seed.address, '--control-cache-dir', rig.dir, '--control-timeout=60s']
@@ -15,12 +15,12 @@ test('the commands of the control store, with the address of one member', async 
     return output
   }
 
-  await t.test('set and delete heed their guards, and watch prints each change', async (t) => {
+  await t.test('set and delete respect --if-revision, and watch prints each change', async (t) => {
     const revisionIn = (output: string): number => Number(/^revision (\d+)\n$/.exec(output)?.[1])
     const written = revisionIn(await said('set', 'colour', 'blue', '--if-revision=0'))
     const watch = new DroverProcess('control', 'watch', 'col', ...flags)
     t.after(() => watch.kill('SIGKILL'))
-    void Promise.allSettled([watch.start()]) // it never says that it is ready
+    void Promise.allSettled([watch.start()]) // it never logs a ready message
     const printed = (count: number) =>
       waitFor(`${count} lines`, 60_000, () => {
         const lines = watch.log.split('\n').slice(0, -1)
@@ -41,12 +41,15 @@ test('the commands of the control store, with the address of one member', async 
     assert.equal(await said('move-leader', '2'), 'the member 2 leads\n')
     assert.deepEqual((await said('remove', '1')).match(/^\s*\d(?= .*(voter|leader))/gm)?.map(Number), [2, 3])
   })
-  await t.test('members finds the store by the list on the disk when that one member is dead', async () => {
-    await seed.process.kill('SIGKILL')
-    const { members } = JSON.parse(await said('members', '--json')) as { members: { address: string }[] }
-    assert.deepEqual(
-      members.map(({ address }) => address),
-      rig.members.slice(1).map(({ address }) => address),
-    )
-  })
+  await t.test(
+    'members finds the store through the cached member list when the given member is dead',
+    async () => {
+      await seed.process.kill('SIGKILL')
+      const { members } = JSON.parse(await said('members', '--json')) as { members: { address: string }[] }
+      assert.deepEqual(
+        members.map(({ address }) => address),
+        rig.members.slice(1).map(({ address }) => address),
+      )
+    },
+  )
 })

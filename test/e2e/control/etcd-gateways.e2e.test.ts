@@ -1,4 +1,7 @@
-/** Two gateways take their head and their API keys from a real etcd, which asks for TLS and a client's certificate. */
+/**
+ * Two gateways get their served head and their API keys from a real etcd that requires TLS with client
+ * certificates.
+ */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -18,7 +21,7 @@ import { EtcdProcess } from './rig.ts'
 const NUMBER = { jsonrpc: '2.0', id: 1, method: 'eth_blockNumber' }
 const WAIT_MS = 60_000
 
-test('gateways on a real etcd', {
+test('a gateway group on a real etcd', {
   ...needs('geth', 'etcd', 'openssl'),
   ...FULL_SIZE_ONLY,
   timeout: scaled(300_000),
@@ -42,7 +45,7 @@ test('gateways on a real etcd', {
   })
   ends.defer(async () => void (await clients.stop()))
 
-  await t.test('follow the API keys', async () => {
+  await t.test('applies changes to the API keys', async () => {
     const url = `${keyed}/${await key('add', 'shop')}`
     const answers = (status: number) =>
       waitFor(`a ${status}`, WAIT_MS, async () => (await post(url, NUMBER)).status === status || undefined)
@@ -50,7 +53,7 @@ test('gateways on a real etcd', {
     await key('remove', 'shop')
     await answers(401)
   })
-  await t.test('show one head, also when their coordinator is paused', async () => {
+  await t.test('serves one consistent head, even while its coordinator is paused', async () => {
     await grows(open, 2)
     const leads = (await statusAt(open)).front?.isCoordinator
     const coordinator = front.gateways[leads ? 0 : 1] as DroverProcess

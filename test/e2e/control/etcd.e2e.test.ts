@@ -7,7 +7,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
 import { postJson, startControlRig } from './rig.ts'
 
-test('a real etcd behind the Control port', needs('etcd'), async (t) => {
+test('the Control interface works on a real etcd', needs('etcd'), async (t) => {
   await using rig = await startControlRig('etcd', {
     count: 1,
     flags: ['--election-timeout=1000', '--heartbeat-interval=100'],
@@ -16,10 +16,10 @@ test('a real etcd behind the Control port', needs('etcd'), async (t) => {
   t.after(() => control.close())
   await controlContract(t, rig.client)
 
-  await t.test('a short lease is raised to 2 s, and its holder is told', async () => {
+  await t.test('a short lease is extended to 2 s, and the holder receives the actual duration', async () => {
     assert.equal((await control.grant(500)).ttlMs, 2_000)
   })
-  await t.test('a watch from before a compaction is refused', async () => {
+  await t.test('a watch from a compacted revision is rejected', async () => {
     await postJson((await rig.leader()).port, '/v3/kv/compaction', {
       revision: (await control.list('none')).revision,
     })
@@ -27,7 +27,7 @@ test('a real etcd behind the Control port', needs('etcd'), async (t) => {
       code: 'control/too-old',
     })
   })
-  await t.test('the tables of a cluster work on it', async () => {
+  await t.test('the cluster tables work on etcd', async () => {
     await addGeneration(control, { feed: 'old:1' })
     await useGeneration(control, await addGeneration(control, { feed: 'new:1', agree: 2 }))
     await assert.rejects(useGeneration(control, 3), { code: 'control/invalid' })

@@ -8,7 +8,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { postJson, type RigMember, startControlRig } from './rig.ts'
 
-test('three real members of the control store', async (t) => {
+test('a control store of three real members', async (t) => {
   await using rig = await startControlRig('drover')
   const run = (...words: string[]) =>
     DroverProcess.run('control', ...words, ...rig.flags, '--control-timeout=60s')
@@ -29,28 +29,31 @@ test('three real members of the control store', async (t) => {
   t.after(() => carrier.kill('SIGKILL'))
   await controlContract(t, rig.client)
 
-  await t.test('each member takes JSON over HTTP, and names what is wrong with a request', async () => {
-    for (const { port } of rig.members) {
-      const post = (path: string, body: unknown) =>
-        waitFor('a leader', 60_000, () =>
-          postJson(port, path, body).then((answer) => (answer[0] === 503 ? undefined : answer)),
-        )
-      const put = { key: 'http', value: `${port}` }
-      const [, { revision }] = await post('/set', put)
-      assert.deepEqual((await post('/get', { key: 'http' }))[1]['item'], { ...put, revision })
-      assert.deepEqual(await post('/write', { puts: [put], guards: [{ key: 'http', revision: 0 }] }), [
-        409,
-        { kind: 'conflict' },
-      ])
-      assert.match(JSON.stringify(await post('/write', { puts: [put], guard: [] })), /400.*unknown field/)
-      for (const body of [null, 7, [], { key: 1 }]) assert.equal((await post('/delete', body))[0], 400)
-    }
-  })
-  await t.test('a member that has lost its folder is sent away', async () => {
+  await t.test(
+    'each member accepts JSON over HTTP, and explains what is wrong with an invalid request',
+    async () => {
+      for (const { port } of rig.members) {
+        const post = (path: string, body: unknown) =>
+          waitFor('a leader', 60_000, () =>
+            postJson(port, path, body).then((answer) => (answer[0] === 503 ? undefined : answer)),
+          )
+        const put = { key: 'http', value: `${port}` }
+        const [, { revision }] = await post('/set', put)
+        assert.deepEqual((await post('/get', { key: 'http' }))[1]['item'], { ...put, revision })
+        assert.deepEqual(await post('/write', { puts: [put], guards: [{ key: 'http', revision: 0 }] }), [
+          409,
+          { kind: 'conflict' },
+        ])
+        assert.match(JSON.stringify(await post('/write', { puts: [put], guard: [] })), /400.*unknown field/)
+        for (const body of [null, 7, [], { key: 1 }]) assert.equal((await post('/delete', body))[0], 400)
+      }
+    },
+  )
+  await t.test('a member that has lost its data directory is rejected', async () => {
     await first.process.kill('SIGKILL')
     rmSync(first.dir, { recursive: true })
     const { code, output } = await DroverProcess.run(...(first.process as DroverProcess).args)
-    assert.match(output, /control\/forgotten/)
+    assert.match(output, /control\/data-lost/)
     assert.equal(code, 1)
   })
   await t.test('a feed host takes a setting, and carries the member that replaces the lost one', async () => {

@@ -1,4 +1,7 @@
-/** Real processes of a control store on loopback: Drover's members, or etcd's with the same timeouts. */
+/**
+ * Test fixture: a control store of real processes on loopback, either Drover's members or etcd with the same
+ * timeouts.
+ */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -17,7 +20,7 @@ const PATIENCE_MS = 60_000
 
 export interface RigMember {
   readonly process: DroverProcess | EtcdProcess
-  /** Where its peers connect. */
+  /** The address that its peers connect to. */
   readonly address: string
   readonly port: number
   readonly dir: string
@@ -56,11 +59,11 @@ export async function startControlRig(
       : members.map(({ address }) => address).join()
   const rig = {
     ...{ engine, dir, members },
-    /** For commands. */
+    /** Flags that point a command at this store. */
     flags: ['--control', control, '--control-cache-dir', dir],
     client: (controlTimeoutMs = scaled(PATIENCE_MS)) =>
       openControl({ control, controlTimeoutMs, controlCachePath: dir }, silent),
-    /** Waits until all members follow one. */
+    /** Waits until all members agree on a leader, and returns it. */
     leader: () =>
       waitFor('a leader', PATIENCE_MS, async () => {
         const views = await Promise.all(members.map(({ port }, i) => viewOf(engine, port, i + 1)))

@@ -1,4 +1,7 @@
-/** Real processes behind geth: replicas with one part each, and a gateway with TLS, keys, an upstream and a relay. */
+/**
+ * Edge features with real processes that follow geth: replicas that each store one part of the data, and a
+ * gateway with TLS, API keys, an upstream and a relay.
+ */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
@@ -23,7 +26,10 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 const WAIT_MS = 60_000
 const KEY = 'the-key-of-the-shop'
 
-test('the edge', { ...needs('geth', 'openssl'), timeout: scaled(600_000) }, async (t) => {
+test('an edge gateway in front of partial replicas', {
+  ...needs('geth', 'openssl'),
+  timeout: scaled(600_000),
+}, async (t) => {
   const wallet = new Wallet('shopper')
   await using chain = await startTokenChain({ replicas: 1, funded: [wallet], replicaOptions: ['--trie'] })
   await using running = new AsyncDisposableStack()
@@ -98,7 +104,7 @@ test('the edge', { ...needs('geth', 'openssl'), timeout: scaled(600_000) }, asyn
     )
   }
 
-  await t.test('two parts answer each method as one whole replica does, after a reorganisation', async () => {
+  await t.test('two partial replicas serve each method like one full replica, after a reorg', async () => {
     await chain.grow()
     await served()
     await chain.reorg(1)
@@ -111,7 +117,7 @@ test('the edge', { ...needs('geth', 'openssl'), timeout: scaled(600_000) }, asyn
     assert.ok(JSON.stringify(got).split('"result":').length > 50)
   })
 
-  await t.test('a trace needs both parts, so it comes from the upstream and is marked', async () => {
+  await t.test('a trace needs both parts, so it is served by the upstream and marked as such', async () => {
     const call = rpc('debug_traceBlockByNumber', ['latest', { tracer: 'callTracer' }])
     const response = await post(edge.admin, call)
     assert.equal(response.headers.get('x-drover-forwarded'), 'upstream')
@@ -127,7 +133,7 @@ test('the edge', { ...needs('geth', 'openssl'), timeout: scaled(600_000) }, asyn
   })
 
   await t.test(
-    'a transaction of a private key goes to the relay, and has a status up to its block',
+    'a transaction sent with a private-relay API key goes to the relay, and its status is tracked until inclusion',
     async () => {
       const raw = await wallet.sign({ to: HOLDERS[0], value: 1n })
       const call = async (method: string, param: string) =>
@@ -146,39 +152,42 @@ test('the edge', { ...needs('geth', 'openssl'), timeout: scaled(600_000) }, asyn
     },
   )
 
-  await t.test('HTTPS and WSS need a key; certificate and keys change while the gateway runs', async () => {
-    assert.deepEqual(
-      [(await secure('/', rpc('eth_chainId'))).status, (await secure('/metrics')).status],
-      [401, 404],
-    )
-    await assert.rejects(fetch(edge.http.replace('https', 'http')))
-    const long = Array(1_000).fill(rpc('eth_getCode', [TOKEN]))
-    assert.equal(JSON.parse((await secure(`/${KEY}`, long)).body).length, long.length)
-    const socket = new WebSocket(`${edge.http}/${KEY}`, tls)
-    await once(socket, 'open')
-    socket.send(JSON.stringify(long))
-    assert.equal(JSON.parse((await once(socket, 'message'))[0]).length, long.length)
-    assert.match(await (await fetch(`${edge.admin}/keys`)).text(), /^\{"shop":\{"calls":2003,/)
+  await t.test(
+    'HTTPS and WSS require an API key, and the certificate and keys reload without a restart',
+    async () => {
+      assert.deepEqual(
+        [(await secure('/', rpc('eth_chainId'))).status, (await secure('/metrics')).status],
+        [401, 404],
+      )
+      await assert.rejects(fetch(edge.http.replace('https', 'http')))
+      const long = Array(1_000).fill(rpc('eth_getCode', [TOKEN]))
+      assert.equal(JSON.parse((await secure(`/${KEY}`, long)).body).length, long.length)
+      const socket = new WebSocket(`${edge.http}/${KEY}`, tls)
+      await once(socket, 'open')
+      socket.send(JSON.stringify(long))
+      assert.equal(JSON.parse((await once(socket, 'message'))[0]).length, long.length)
+      assert.match(await (await fetch(`${edge.admin}/keys`)).text(), /^\{"shop":\{"calls":2003,/)
 
-    const renewed = authority.issue((tls.servername = 'second'))
-    for (const kind of ['cert', 'key'] as const) copyFileSync(renewed[kind], files[kind])
-    writeFileSync(files.keys, `{"shop": {"key": ${KEY}}}`)
-    await waitFor(
-      'the refusal of the file',
-      WAIT_MS,
-      () => edge.process.log.includes('is not JSON') || undefined,
-    )
-    assert.equal(
-      (await waitFor('the new certificate', WAIT_MS, () => secure(`/${KEY}`, rpc('eth_chainId')))).status,
-      200,
-    )
-    writeFileSync(files.keys, '{}')
-    assert.equal((await once(socket, 'close'))[0], 1008)
-    assert.ok(!(edge.process.log + readFileSync(files.audit, 'utf8')).includes(KEY))
-  })
+      const renewed = authority.issue((tls.servername = 'second'))
+      for (const kind of ['cert', 'key'] as const) copyFileSync(renewed[kind], files[kind])
+      writeFileSync(files.keys, `{"shop": {"key": ${KEY}}}`)
+      await waitFor(
+        'the invalid file to be rejected',
+        WAIT_MS,
+        () => edge.process.log.includes('is not JSON') || undefined,
+      )
+      assert.equal(
+        (await waitFor('the new certificate', WAIT_MS, () => secure(`/${KEY}`, rpc('eth_chainId')))).status,
+        200,
+      )
+      writeFileSync(files.keys, '{}')
+      assert.equal((await once(socket, 'close'))[0], 1008)
+      assert.ok(!(edge.process.log + readFileSync(files.audit, 'utf8')).includes(KEY))
+    },
+  )
 
   await t.test(
-    'keys of the control store count at once, and at a start while the store is down',
+    'API keys in the control store apply immediately, and still apply at a start while the store is down',
     async () => {
       await using control = await startControlRig('drover', { count: 1 })
       const words = [
@@ -201,7 +210,7 @@ test('the edge', { ...needs('geth', 'openssl'), timeout: scaled(600_000) }, asyn
         /^shop +deny eth_chainId$/,
       )
       await waitFor(
-        'its new terms',
+        'the new policy of the key',
         WAIT_MS,
         async () => (await post(`${http}/${key}`, rpc('eth_chainId'))).status === 403 || undefined,
       )
@@ -211,7 +220,7 @@ test('the edge', { ...needs('geth', 'openssl'), timeout: scaled(600_000) }, asyn
   )
 })
 
-/** Each method that needs at most one part. */
+/** Returns a call of each method that needs at most one part of the data. */
 async function callsOf({ geth }: TokenChain): Promise<unknown[]> {
   const block = (await result(geth.http, 'eth_getBlockByNumber', ['latest', false])) as {
     hash: string

@@ -41,12 +41,15 @@ async function assertArrives(peers: readonly { sent: string; got: string }[]): P
     WAIT_MS,
     () => peers.every(({ sent, got }) => got.length >= sent.length) || undefined,
   )
-  for (const [i, { sent, got }] of peers.entries()) assert.ok(got === sent, `socket ${i} got other bytes`)
+  for (const [i, { sent, got }] of peers.entries())
+    assert.ok(got === sent, `socket ${i} received wrong bytes`)
 }
 
-test('each socket gets its own messages in order, whatever their number and length', { skip }, async (t) => {
+test('writeTogether delivers each socket its own messages in order, whatever their number and length', {
+  skip,
+}, async (t) => {
   const peers = await openPeers(t, 300)
-  // More than one call of the addon takes. Some sockets get a second message, and some a long one.
+  // More writes than fit into one call of the addon. Some sockets get a second message, and some a long one.
   together(() =>
     peers.forEach(({ say }, i) => {
       say(`é${i};`.repeat(1_000))
@@ -56,12 +59,14 @@ test('each socket gets its own messages in order, whatever their number and leng
   await assertArrives(peers)
 })
 
-test('bytes that full sockets do not take are counted at once, and follow in order', { skip }, async (t) => {
+test('writeTogether counts bytes that a full socket does not accept as buffered, and sends them in order', {
+  skip,
+}, async (t) => {
   const peers = await openPeers(t, 3)
   const slow = peers.slice(0, 2)
   for (const { far } of slow) far.pause()
   for (let round = 0; slow.some(({ unreadBytes }) => unreadBytes < 50_000); round++) {
-    assert.ok(round < 10_000, 'no socket gets full')
+    assert.ok(round < 10_000, 'no socket filled up')
     together(() => peers.forEach(({ say }, i) => say(`${i}:${round};`.repeat(i < 2 ? 1_500 : 1))))
     for (const { near, unreadBytes } of peers) assert.ok(unreadBytes >= near.writableLength)
   }
@@ -69,7 +74,7 @@ test('bytes that full sockets do not take are counted at once, and follow in ord
   await assertArrives(peers)
 })
 
-test('a socket that is cut while its message waits is not written to', { skip }, async (t) => {
+test('writeTogether skips a socket that is closed while its message is queued', { skip }, async (t) => {
   const [cut, other] = await openPeers(t, 2)
   assert.ok(cut !== undefined && other !== undefined)
   const descriptors: number[] = []

@@ -84,9 +84,9 @@ after(async () => {
 const caller = createCallRunner()
 type Json = Record<string, unknown>
 
-/** The answer of geth as one line of text. */
+/** Returns geth's response as one line of text. */
 async function gethSays(method: string, params: readonly unknown[]): Promise<string> {
-  const url = net.nodes[0]?.http ?? assert.fail('a node')
+  const url = net.nodes[0]?.http ?? assert.fail('the devnet has no node')
   const { result, error } = await answer(url, method, params)
   return error === undefined
     ? String(result)
@@ -135,11 +135,11 @@ async function compare(call: Json): Promise<void> {
   )
 }
 
-test('every kind of outcome matches geth’s', needs('geth'), async () => {
+test('calls and gas estimates match geth’s for every kind of outcome', needs('geth'), async () => {
   for (const i of NAMED.keys()) await compare({ from: FROM, to: toHex(addressOf(100 + i)) })
 })
 
-test('every check before execution matches geth’s', needs('geth'), async () => {
+test('calls and gas estimates match geth’s for every pre-execution check', needs('geth'), async () => {
   const to = toHex(addressOf(101))
   const nobody = toHex(addressOf(9))
   const base = `0x${genesis.header.baseFeePerGas?.toString(16)}`
@@ -177,7 +177,7 @@ test('every check before execution matches geth’s', needs('geth'), async () =>
   for (const call of calls) await compare(call)
 })
 
-test('random programs end like in geth', needs('geth'), async () => {
+test('random programs produce the same outcome as in geth', needs('geth'), async () => {
   const below = createDice(20_261_124)
   const opcodes = [...Array(0x20).keys(), 0x30, 0x31, 0x33, 0x34, 0x35, 0x36, 0x37, 0x3b, 0x3d, 0x3e, 0x3f, 0x50, 0x51, 0x52, 0x53, 0x54, 0x55, 0x57, 0x58, 0x59, 0x5b, 0x5f, 0x60, 0x60, 0x60, 0x61, 0x80, 0x81, 0x82, 0x90, 0x91, 0xa0, 0xf0, 0xf1, 0xf3, 0xfa, 0xfd] // biome-ignore format: one table
   for (let i = 0; i < RANDOM_PROGRAMS; i++) {
@@ -200,7 +200,7 @@ test('random programs end like in geth', needs('geth'), async () => {
   }
 })
 
-test('overrides of state and block work like geth’s', needs('geth'), async () => {
+test('state and block overrides behave like geth’s', needs('geth'), async () => {
   const environment = environmentOf(context.header, context.rules, 'call')
   const to = toHex(addressOf(100)) // returns its slot 7
   const cases: [state: Json, block: Json][] = [
@@ -242,7 +242,7 @@ test('overrides of state and block work like geth’s', needs('geth'), async () 
   }
 })
 
-test('the table of operands that are too large has geth’s words', needs('geth'), async () => {
+test('the table of errors for oversized operands matches geth’s messages', needs('geth'), async () => {
   const table = readSizeTable()
   const said: typeof table = []
   for (const { program } of table) {

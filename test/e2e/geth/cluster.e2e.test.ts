@@ -1,6 +1,6 @@
 /**
- * A whole cluster with a real geth. Every state, block, receipt and log within the horizon equals geth's,
- * also after reorganisations.
+ * A whole cluster that follows a real geth. Every state, block, receipt and log within the state history must
+ * equal geth's, including after reorgs.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -14,7 +14,7 @@ import { Devnet } from './devnet.ts'
 import { createScenario } from './scenario.ts'
 
 const BLOCKS = sized(60, 300)
-/** The least there is. Only the full size goes beyond it, and so prunes history. */
+/** The minimum state history. Only the full-size run exceeds it and therefore prunes. */
 const HORIZON = 128
 const STATES = sized(20, HORIZON)
 const VALUES_MIN = sized(3_000, 50_000)
@@ -23,14 +23,14 @@ const CATCH_UP_MS = 30_000
 const head = async (url: string): Promise<string> =>
   ((await result(url, 'eth_getBlockByNumber', ['latest', false])) as { hash: string }).hash
 
-test(`${BLOCKS} difficult blocks with two reorganisations match geth in every value`, {
+test(`a cluster matches geth in every value over ${BLOCKS} edge-case blocks and two reorgs`, {
   ...needs('geth'),
   timeout: scaled(300_000),
 }, async (t) => {
   const scenario = createScenario()
   const net = await Devnet.start({ alloc: scenario.alloc })
   const [node] = net.nodes
-  if (node === undefined) throw new Error('a devnet has a node')
+  if (node === undefined) throw new Error('the devnet has no node')
   let cluster: Cluster | undefined
   const atHead = async (): Promise<void> => {
     const wanted = scenario.chain.at(-1)?.hash
@@ -55,14 +55,14 @@ test(`${BLOCKS} difficult blocks with two reorganisations match geth in every va
     const { replicas, gateway } = cluster
     const urls = [replicas[0]?.url ?? '', gateway.url]
 
-    await t.test('the cluster catches up with blocks that are older than itself', atHead)
-    await t.test('a reorganisation of depth 1', async () => {
+    await t.test('the cluster catches up with blocks from before its start', atHead)
+    await t.test('the cluster follows a reorg of depth 1', async () => {
       while (scenario.chain.length < 0.2 * BLOCKS) await scenario.block(net)
       await atHead()
       await scenario.reorg(net, 1)
       await atHead()
     })
-    await t.test('a reorganisation of depth 5', async () => {
+    await t.test('the cluster follows a reorg of depth 5', async () => {
       while (scenario.chain.length < 0.4 * BLOCKS) await scenario.block(net)
       await atHead()
       await scenario.reorg(net, 5)
@@ -71,16 +71,16 @@ test(`${BLOCKS} difficult blocks with two reorganisations match geth in every va
     while (scenario.chain.length < BLOCKS) await scenario.block(net)
     await atHead()
 
-    await t.test(`state at the head and at the ${STATES} blocks below it`, async () => {
+    await t.test(`the state matches at the head and at the ${STATES} blocks below it`, async () => {
       const to = scenario.chain.length
       const compared = await compareStates(node, urls[0] ?? '', to - STATES, to)
       assert.ok(compared > VALUES_MIN, `${compared} values`)
     })
-    await t.test('blocks, receipts and logs as JSON, also through the gateway', async () => {
+    await t.test('blocks, receipts and logs match as JSON, also through the gateway', async () => {
       await compareChains(node, urls[0] ?? '', 0, scenario.chain.length)
       await compareChains(node, urls[1] ?? '', scenario.chain.length - 10, scenario.chain.length)
     })
-    await t.test('safe and finalized', async () => {
+    await t.test('the safe and finalized heads match', async () => {
       for (const tag of ['safe', 'finalized']) {
         const expected = ((await node.rpc('eth_getBlockByNumber', tag, false)) as { hash: string }).hash
         await waitFor(`${tag} of geth`, CATCH_UP_MS, async () => {

@@ -1,6 +1,6 @@
 /**
  * Compares a replica with geth: complete states, blocks, receipts and logs, at the head and at each block
- * within the horizon.
+ * within the state history.
  */
 import assert from 'node:assert/strict'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
@@ -10,12 +10,15 @@ type Dump = Map<string, { balance: bigint; nonce: bigint; code: string; storage:
 
 const PAGE = 256
 
-/** Where the next page of `debug_accountRange` begins. op-geth 1.101702.3 gives that key in base64, but takes only hex. */
+/**
+ * Returns the start key of the next page of `debug_accountRange`. op-geth 1.101702.3 returns that key in
+ * base64, but accepts only hex.
+ */
 export function nextKey({ next }: { readonly next?: string }): string | undefined {
   return next?.endsWith('=') ? `0x${Buffer.from(next, 'base64').toString('hex')}` : next
 }
 
-/** geth's full state at a block (needs preimages). */
+/** Dumps geth's full state at a block. It needs preimages. */
 async function dumpState(node: GethNode, number: number): Promise<Dump> {
   type Account = { balance: string; nonce?: number; code?: string; storage?: Record<string, string> }
   type Page = { accounts: Record<string, Account>; next?: string }
@@ -29,7 +32,7 @@ async function dumpState(node: GethNode, number: number): Promise<Dump> {
   }
   const dump: Dump = new Map()
   for (const [address, account] of Object.entries(accounts)) {
-    assert.match(address, /^0x[0-9a-fA-F]{40}$/, 'geth knows the preimage of each address')
+    assert.match(address, /^0x[0-9a-fA-F]{40}$/, 'geth lacks the preimage of an address')
     const slots = Object.entries(account.storage ?? {}).map(
       ([slot, value]) => [slot, `0x${value.replace(/^0x/, '').padStart(64, '0')}`] as const,
     )

@@ -1,7 +1,7 @@
 /**
  * A devnet without a consensus client: geth nodes on one genesis, driven through the Engine API alone. The
- * test decides when each block comes and which transactions it has. Heads only move with setHead. So a test
- * controls lag, sibling blocks and reorgs up to depth 32.
+ * test decides when each block is built and which transactions it contains. Heads move only with `setHead`,
+ * so a test controls lag, sibling blocks and reorgs up to depth 32.
  */
 import { createHash, randomBytes } from 'node:crypto'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -19,7 +19,7 @@ export interface Withdrawal {
   readonly index: Hex
   readonly validatorIndex: Hex
   readonly address: Hex
-  /** Gwei. */
+  /** The amount in gwei. */
   readonly amount: Hex
 }
 
@@ -59,7 +59,7 @@ export const DEVNET_CHAIN_ID = 1_337
 export const toHex = (n: number | bigint): Hex => `0x${n.toString(16)}`
 const sha256 = (text: string | Buffer): Hex => `0x${createHash('sha256').update(text).digest('hex')}`
 
-/** Builds blocks: a devnet, or a network that announces them to its clients later. */
+/** A block producer: a devnet, or a network that announces the blocks to its execution clients later. */
 export interface BlockMaker {
   readonly nodes: readonly GethNode[]
   produce(options: BuildOptions & Finality): Promise<BuiltBlock>
@@ -96,7 +96,7 @@ export class Devnet implements BlockMaker {
     return net
   }
 
-  /** Adds a node at genesis. It knows no blocks until they are imported. */
+  /** Adds a node at genesis. It has no other blocks until they are imported. */
   async addNode(more: Partial<Pick<NodeSettings, 'scheme' | 'kind' | 'args'>> = {}): Promise<GethNode> {
     const node = new GethNode({
       geth: GETH,
@@ -195,7 +195,7 @@ export class Devnet implements BlockMaker {
     options: BuildOptions & Finality & { readonly to?: readonly GethNode[] } = {},
   ): Promise<BuiltBlock> {
     const [first] = this.nodes
-    if (first === undefined) throw new Error('a devnet has a node')
+    if (first === undefined) throw new Error('the devnet has no node')
     const block = await this.build(first, options)
     for (const node of options.to ?? this.nodes) {
       await this.importBlock(node, block)
@@ -222,12 +222,12 @@ interface Envelope {
   readonly executionRequests?: readonly Hex[]
 }
 
-/** EIP-4844. */
+/** Computes the versioned hash of a blob commitment (EIP-4844). */
 function versionedHash(commitment: Hex): Hex {
   return `0x01${sha256(Buffer.from(commitment.slice(2), 'hex')).slice(4)}`
 }
 
-/** Osaka from the first block, with all system contracts, in geth's format. */
+/** Returns a genesis in geth's format, with Osaka active from the first block and all system contracts. */
 function genesisJson(alloc: Alloc, fork: 'osaka' | 'amsterdam' = 'osaka'): Json {
   const blocks =
     'homestead,eip150,eip155,eip158,byzantium,constantinople,petersburg,istanbul,berlin,london'.split(',')

@@ -1,6 +1,6 @@
 /**
- * A short run of `npm run differential`: geth and a cluster give the same answers to random requests at the
- * same block.
+ * A short run of `npm run differential`: geth and a cluster must return the same responses to random requests
+ * at the same block.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -36,7 +36,7 @@ async function judge(
     const report = await runDifferential({ requests, seed: 'test', urls, facts }, (line) => said.push(line))
     assert.equal(report.different, 0, said.join('\n'))
     const allowed = [...report.allowed.values()].reduce((sum, count) => sum + count, 0)
-    assert.ok(allowed < requests / 10, `${allowed} of ${requests} differ on purpose`)
+    assert.ok(allowed < requests / 10, `${allowed} of ${requests} are known deviations`)
   } catch (thrown) {
     throw new Error(`${String(thrown)}\n${obituaries(processes)}`, { cause: thrown })
   } finally {
@@ -46,7 +46,7 @@ async function judge(
 
 for (const fork of ['osaka', 'amsterdam'] as const)
   test(
-    `random valid and invalid requests on a chain of ${fork} get geth’s answers`,
+    `responses to random valid and invalid requests match geth’s on ${fork}`,
     {
       ...needs('geth'),
       timeout: scaled(400_000),
@@ -60,7 +60,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
   )
 
 test(
-  'random requests on a chain with all forks get geth’s answers',
+  'responses to random requests match geth’s on a chain with all forks',
   {
     ...needs('geth', 'execution-apis'),
     ...FULL_SIZE_ONLY,

@@ -1,7 +1,7 @@
 /**
- * A master gives the feed's blocks to a lagging geth through the Engine API. The blocks are difficult and
- * contain all kinds of requests, and the geth knows none of them. It also works beside an active consensus
- * client. A geth that is ahead or on another branch gets no blocks.
+ * Engine catch-up: a master sends the feed's blocks to a lagging geth through the Engine API. The blocks are
+ * edge cases with all kinds of requests, and the geth has none of them. Catch-up also works alongside an
+ * active consensus client. A geth that is ahead or on another branch is sent no blocks.
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -37,7 +37,7 @@ for (const { fork, gasScale } of [
   { fork: 'osaka', gasScale: 1n },
   { fork: 'amsterdam', gasScale: 5n },
 ] as const) {
-  test(`a lagging geth is brought to the head of the feed with blocks of ${fork}`, {
+  test(`engine catch-up brings a lagging geth to the head of the feed with ${fork} blocks`, {
     ...needs('geth'),
     ...(fork === 'amsterdam' && FULL_SIZE_ONLY),
     timeout: scaled(400_000),
@@ -80,7 +80,7 @@ for (const { fork, gasScale } of [
       const lagging = await net.addNode()
       const second = start('m2', lagging)
 
-      await t.test(`${BLOCKS} blocks and one with requests, from genesis on`, async () => {
+      await t.test(`it imports ${BLOCKS} blocks and one with requests, starting at genesis`, async () => {
         const startedMs = performance.now()
         await level(lagging)
         t.diagnostic(`${BLOCKS + 1} blocks in ${Math.round(performance.now() - startedMs)} ms`)
@@ -90,10 +90,10 @@ for (const { fork, gasScale } of [
         // The master counts the blocks only after it has read the client's new head back.
         const counted = new RegExp(`engine_blocks_total ${BLOCKS + 1}$`, 'm')
         await waitFor(`${counted}`, WAIT_MS, () => counted.test(second.metrics) || undefined)
-        // Not before the count: geth moves its head first, and its finalized block afterwards.
+        // Check this only after the count: geth moves its head first and its finalized block afterwards.
         assert.equal((await head(lagging, 'finalized')).hash, (await head(leading, 'finalized')).hash)
       })
-      await t.test('it is helped again, also while a consensus client gives it blocks', async () => {
+      await t.test('it runs again, even while a consensus client sends blocks', async () => {
         const blocks: BuiltBlock[] = []
         for (let i = 0; i < BLOCKS_MORE; i++) blocks.push(await produce())
         let highest = 0
@@ -106,24 +106,29 @@ for (const { fork, gasScale } of [
         }
         await level(lagging)
       })
-      await t.test('a client that is ahead of the feed or on another branch gets no blocks', async () => {
-        await first.stop()
-        const parent = (await head(lagging)).hash as Hex
-        const own = await net.build(lagging, { parent, timestamp: Math.floor(Date.now() / 1_000) })
-        await net.importBlock(lagging, own)
-        await net.setHead(lagging, own.hash)
-        await second.stop()
-        // The feed continues on another, longer branch.
-        for (let i = 0; i < 8; i++) await produce()
-        const fresh = start('m1', leading)
-        await waitFor('m1 to serve', WAIT_MS, () => (fresh.follower.phase() === 'serving' ? true : undefined))
-        const third = start('m2', lagging)
-        await waitFor('its word', WAIT_MS, () =>
-          /another|branch/.test(state(third) ?? '') ? true : undefined,
-        )
-        await sleep(500)
-        assert.equal((await head(lagging)).hash, own.hash)
-      })
+      await t.test(
+        'it sends no blocks to a client that is ahead of the feed or on another branch',
+        async () => {
+          await first.stop()
+          const parent = (await head(lagging)).hash as Hex
+          const own = await net.build(lagging, { parent, timestamp: Math.floor(Date.now() / 1_000) })
+          await net.importBlock(lagging, own)
+          await net.setHead(lagging, own.hash)
+          await second.stop()
+          // The feed continues on another, longer branch.
+          for (let i = 0; i < 8; i++) await produce()
+          const fresh = start('m1', leading)
+          await waitFor('m1 to serve', WAIT_MS, () =>
+            fresh.follower.phase() === 'serving' ? true : undefined,
+          )
+          const third = start('m2', lagging)
+          await waitFor('the engine catch-up status', WAIT_MS, () =>
+            /another|branch/.test(state(third) ?? '') ? true : undefined,
+          )
+          await sleep(500)
+          assert.equal((await head(lagging)).hash, own.hash)
+        },
+      )
     } finally {
       await Promise.all(masters.map((master) => master.stop().catch(() => {})))
       await net.stop()

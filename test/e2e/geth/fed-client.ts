@@ -1,8 +1,10 @@
 /**
- * An execution client with a simulated consensus client. It learns of blocks in order, after a delay that the
- * test sets, or not at all while it is held. A test may pause, stop or kill it at any moment. When it answers
- * again, it receives the blocks that it missed. A geth may lose known blocks after SIGKILL. It then continues
- * from its newest remaining block, or from genesis.
+ * An execution client driven by a simulated consensus client. It receives blocks in order, after a delay that
+ * the test sets, or not at all while it is held.
+ *
+ * A test may pause, stop or kill it at any moment. Once it responds again, it receives the blocks that it
+ * missed. A geth may lose known blocks after SIGKILL; it then continues from its newest remaining block, or
+ * from genesis.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { BuiltBlock, Devnet, Finality, Hex } from './devnet.ts'
@@ -10,13 +12,13 @@ import type { GethNode } from './node.ts'
 
 /** A new head announced by the network. */
 export interface Tip {
-  /** Grows from tip to tip. */
+  /** Increases with each announcement. */
   readonly index: number
   readonly block: BuiltBlock
   readonly finality: Finality
 }
 
-/** A client that catches up gets a new head after so many blocks. */
+/** While a client catches up, its head is moved after this many blocks. */
 const HEAD_EVERY_BLOCKS = 16
 const AGAIN_MS = 100
 
@@ -32,7 +34,7 @@ export class FedClient {
   readonly refused: string[] = []
   readonly #net: Devnet
   readonly #blocks: ReadonlyMap<Hex, BuiltBlock>
-  /** Blocks that it has executed and, as far as we know, not lost. */
+  /** Blocks that it has executed and is not known to have lost. */
   readonly #known = new Set<Hex>()
   readonly #timers = new Set<NodeJS.Timeout>()
   #due: Tip | undefined
@@ -63,7 +65,7 @@ export class FedClient {
     this.#timers.add(timer)
   }
 
-  /** Stops its consensus client. The client still answers, but its head does not move. */
+  /** Stops its consensus client. The execution client still responds, but its head does not move. */
   hold(): void {
     this.#isHeld = true
   }
@@ -73,12 +75,16 @@ export class FedClient {
     this.#bell.resolve()
   }
 
-  /** Restarts it cleanly, without loss of blocks. */
+  /** Restarts the client cleanly, without losing blocks. */
   async restart(): Promise<void> {
     await this.#restarted(() => this.node.stop('SIGINT'))
   }
 
-  /** Kills it. It may lose recent blocks. @param options.wipe it restarts with an empty disk */
+  /**
+   * Kills and restarts the client, which may lose recent blocks.
+   *
+   * @param options.wipe restart with an empty data directory
+   */
   async kill(options: { readonly wipe: boolean; readonly downMs?: number }): Promise<void> {
     await this.#restarted(async () => {
       await this.node.stop('SIGKILL')
@@ -111,7 +117,7 @@ export class FedClient {
     await this.#following
   }
 
-  /** Restarts run one at a time, because two at once would start two clients on one folder. */
+  /** Runs restarts one at a time, because two at once would start two clients on one data directory. */
   async #restarted(end: () => Promise<void>): Promise<void> {
     while (this.#restarting !== undefined) await this.#restarting.catch(() => {})
     this.#restarting = (async () => {
@@ -140,7 +146,7 @@ export class FedClient {
         await this.#restarting
         await this.#tell(tip)
       } catch {
-        // The client is or was down, or has lost blocks. Ask it for its blocks as soon as it answers.
+        // The client is or was down, or has lost blocks. Query its blocks as soon as it responds.
         await sleep(AGAIN_MS)
         await this.#relearn().catch(() => {})
       }
@@ -165,8 +171,8 @@ export class FedClient {
 
   /**
    * Finds the blocks that the client still has: its head with all ancestors, and perhaps more. If it accepts
-   * no block on top of them, it is wiped and starts at genesis. That happens to a geth that has a block
-   * without its state.
+   * no block on top of them, it is wiped and restarts at genesis. That happens when geth has a block without
+   * its state.
    */
   async #relearn(): Promise<void> {
     if (!this.node.isRunning || this.#restarting !== undefined) return
@@ -184,7 +190,7 @@ export class FedClient {
     }
   }
 
-  /** The blocks up to `tip` that the client does not know, lowest first. */
+  /** Returns the blocks up to `tip` that the client lacks, lowest first. */
   #unknownUpTo(tip: BuiltBlock): BuiltBlock[] {
     const unknown: BuiltBlock[] = []
     for (let at = this.#blocks.get(tip.hash); at !== undefined && !this.#known.has(at.hash); ) {

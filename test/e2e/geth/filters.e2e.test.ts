@@ -1,6 +1,6 @@
 /**
- * Polled filters of a whole cluster beside those of its own geth: the same changes, also where a gateway or a replica is killed between two
- * polls, and where another gateway is polled.
+ * Compares polled filters on a cluster with those on its geth. They must return the same changes, even if a
+ * gateway or a replica is killed between two polls, or a different gateway is polled.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -27,7 +27,10 @@ const METHODS = {
 } as const
 type Kind = keyof typeof METHODS
 
-/** The same filters at the cluster and at its geth, the second node. The first one builds the blocks. */
+/**
+ * Installs the same filters on the cluster and on its geth, which is the second node. The first node builds
+ * the blocks.
+ */
 class Scene {
   readonly net: Devnet
   readonly wallet: Wallet
@@ -58,7 +61,7 @@ class Scene {
       }),
     ) as Promise<unknown[]>
   }
-  /** Reads until the transaction has come: geth and the cluster each announce it a moment after it is sent. */
+  /** Polls until the transaction appears. geth and the cluster each announce it shortly after it is sent. */
   async readUpTo(hash: Hex, kind: Kind, url?: string): Promise<unknown[]> {
     const changes: unknown[] = []
     return waitFor(`${hash} among the changes of ${kind}`, WAIT_MS, async () => {
@@ -70,7 +73,7 @@ class Scene {
     const data = `0x${(++this.#word).toString(16).padStart(64, '0')}` as Hex
     return this.wallet.sign({ to: EMITTER, data })
   }
-  /** A block with a log, once every given gateway serves it. */
+  /** Adds a block with a log, and waits until every given gateway serves it. */
   async grow(...urls: readonly string[]): Promise<BuiltBlock> {
     const block = await this.net.produce({ txs: [await this.emit()] })
     await this.served(block.hash, ...urls)
@@ -78,7 +81,7 @@ class Scene {
   }
   async served(hash: Hex, ...urls: readonly string[]): Promise<void> {
     for (const url of [this.cluster.gateway.url, ...urls])
-      await waitFor(`${url} serves ${hash}`, WAIT_MS, async () => {
+      await waitFor(`${url} to serve ${hash}`, WAIT_MS, async () => {
         const head = (await result(url, 'eth_getBlockByNumber', ['latest', false]).catch(() => undefined)) as
           | { hash: Hex }
           | undefined
@@ -94,7 +97,7 @@ class Scene {
   }
 }
 
-test('filters tell what geth tells, and lose nothing when a gateway or a replica is killed', {
+test('filters return the same changes as geth’s, and lose nothing when a gateway or a replica is killed', {
   ...needs('geth'),
   timeout: scaled(400_000),
 }, async (t) => {
@@ -112,24 +115,24 @@ test('filters tell what geth tells, and lose nothing when a gateway or a replica
     cluster = await startCluster({ client: node.webSocket, genesisFile: net.genesisFile, replicas: 2 })
     const { gateway, replicas, dir } = cluster
     const scene = new Scene(net, wallet, cluster)
-    /** A transaction that stays pending. */
+    /** Sends a transaction that stays pending. */
     const send = async (): Promise<Hex> =>
       (await result(gateway.url, 'eth_sendRawTransaction', [await sender.sign({ to: EMITTER })])) as Hex
     await scene.grow()
     await untilLinked(gateway.url)
     await scene.begin()
 
-    await t.test('nothing, blocks, logs, and nothing again', async () => {
+    await t.test('polls return nothing, then new blocks and logs, then nothing again', async () => {
       await scene.sameAsGeth('blocks', 'logs')
       for (let i = 0; i < 3; i++) await scene.grow()
       await scene.sameAsGeth('blocks', 'logs')
       await scene.sameAsGeth('blocks', 'logs')
     })
 
-    await t.test('a reorganisation between two reads: logs, their removal, and the new ones', async () => {
+    await t.test('a reorg between two polls returns the removed logs and the new ones', async () => {
       const { parentHash } = await scene.grow()
       const sibling = await net.build(builder, { parent: parentHash })
-      wallet.nonce-- // its last transaction is in no block any more
+      wallet.nonce-- // its last transaction was reorged out
       for (const each of net.nodes) {
         await net.importBlock(each, sibling)
         await net.setHead(each, sibling.hash)
@@ -138,7 +141,7 @@ test('filters tell what geth tells, and lose nothing when a gateway or a replica
       await scene.sameAsGeth('blocks', 'logs')
     })
 
-    await t.test('pending transactions: hashes, and whole', async () => {
+    await t.test('pending transaction filters return hashes and full transactions', async () => {
       // The transaction of the removed block comes before this one.
       await scene.samePendingUpTo(await send())
       await send()
@@ -146,7 +149,7 @@ test('filters tell what geth tells, and lose nothing when a gateway or a replica
       await scene.sameAsGeth('transactions', 'whole')
     })
 
-    await t.test('the gateway is killed between two reads', async () => {
+    await t.test('a filter survives the kill of the gateway between two polls', async () => {
       await scene.grow()
       const hash = await send()
       await gateway.process.kill('SIGKILL')
@@ -156,7 +159,7 @@ test('filters tell what geth tells, and lose nothing when a gateway or a replica
       await scene.readUpTo(hash, 'transactions')
     })
 
-    await t.test('a replica is killed, and then the gateway', async () => {
+    await t.test('a filter survives the kill of a replica and then of the gateway', async () => {
       await scene.grow()
       await replicas[0]?.process.kill('SIGKILL')
       await scene.grow()
@@ -167,7 +170,7 @@ test('filters tell what geth tells, and lose nothing when a gateway or a replica
       await scene.sameAsGeth('blocks', 'logs')
     })
 
-    await t.test('two gateways are asked in turns', async () => {
+    await t.test('a filter can be polled at two gateways alternately', async () => {
       const links = ['r1', 'r2'].map((id) => `unix:${dir}/${id}.sock`).join(',')
       other.process = new DroverProcess('gateway', '--port', String(other.port), '--replicas', links)
       await other.process.start()

@@ -1,7 +1,7 @@
 /**
- * Trie flushes of a real geth, requested under leases. A geth with the hash scheme is flushed, as its log
- * shows. A geth with the path scheme and anvil report that they do not support it. An interval left behind by
- * a dead master is corrected.
+ * Flush control: trie flushes of a real geth, requested under leases. A geth with the hash scheme is flushed,
+ * as its log shows. A geth with the path scheme and anvil report that they do not support it. A flush
+ * interval left behind by a dead master is corrected.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -28,7 +28,7 @@ const LONG = 2 * EVERY_MS
 
 const interval = async (node: GethNode): Promise<number> =>
   goDurationMs(String(await node.rpc('debug_getTrieFlushInterval')))
-/** Number of flushes in geth's log. */
+/** Counts the flushes in geth's log. */
 const persisted = (node: GethNode): number => node.logTail(5_000).split('Persisted trie').length - 1
 const state = (master: RunningMaster): string | undefined =>
   master.follower.maintenance.status().aids.find(({ what }) => what === 'flush control')?.state
@@ -69,23 +69,25 @@ test('a geth with the hash scheme is flushed under a lease, and never by itself'
     const byHash = start('m1', hash)
     const byPath = start('m2', path)
 
-    await t.test('if the client refuses, the status gives the reason', async () => {
-      const why = await waitFor('the refusal', WAIT_MS, () => state(byPath))
-      assert.equal(why, 'not offered by the client: trie flush interval is undefined for path-based scheme')
+    await t.test('the status reports the reason if the execution client rejects the call', async () => {
+      const why = await waitFor('the rejection', WAIT_MS, () => state(byPath))
+      assert.equal(why, 'not supported by the client: trie flush interval is undefined for path-based scheme')
     })
-    await t.test('the long interval is set', async () => {
+    await t.test('the master sets the long flush interval', async () => {
       await waitFor('it', WAIT_MS, async () => ((await interval(hash)) === LONG ? true : undefined))
     })
     const before = persisted(hash) // includes the flush of genesis
-    await t.test('a flush is requested under a lease while the other client serves', async () => {
+    await t.test('a flush is requested under a lease while the other execution client serves', async () => {
       await using _ = keepProducing(net)
       await waitFor('a lease of m1', WAIT_MS, () =>
         byPath.follower.maintenance.status().open.some((one) => one.holder === 'm1') ? true : undefined,
       )
       await waitFor('a flush', WAIT_MS, () => (/flushes_total [1-9]/.test(byHash.metrics) ? true : undefined))
-      await waitFor('its end', WAIT_MS, async () => ((await interval(hash)) === LONG ? true : undefined))
+      await waitFor('the end of the flush', WAIT_MS, async () =>
+        (await interval(hash)) === LONG ? true : undefined,
+      )
       await waitFor('m1 to serve', WAIT_MS, () => (byHash.follower.phase() === 'serving' ? true : undefined))
-      // The next flush may be due already, and wait for m2.
+      // The next flush may already be due and waiting for m2.
       await waitFor('the state "on"', WAIT_MS, () => state(byHash) === 'on' || undefined)
       // Without m2 no further lease is granted, however long the next test takes.
       await byPath.stop()
@@ -116,7 +118,7 @@ test('a geth with the hash scheme is flushed under a lease, and never by itself'
   }
 })
 
-test('a client without the method is reported once', needs('anvil'), async () => {
+test('flush control reports an execution client without the method only once', needs('anvil'), async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-flush-'))
   const genesisText = JSON.stringify(devGenesis(1_700_000_000))
   const genesisFile = join(dir, 'genesis.json')
@@ -133,9 +135,11 @@ test('a client without the method is reported once', needs('anvil'), async () =>
   try {
     await anvil.mine()
     const why = await waitFor('the state of flush control', WAIT_MS, () => state(master))
-    assert.match(why, /^not offered by the client: /)
+    assert.match(why, /^not supported by the client: /)
     assert.equal(said.filter((message) => message === 'flush control').length, 1)
-    await waitFor('it to serve', WAIT_MS, () => (master.follower.phase() === 'serving' ? true : undefined))
+    await waitFor('the master to serve', WAIT_MS, () =>
+      master.follower.phase() === 'serving' ? true : undefined,
+    )
   } finally {
     await master.stop()
     await anvil.stop()

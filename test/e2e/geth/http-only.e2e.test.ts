@@ -16,7 +16,7 @@ import { Devnet } from './devnet.ts'
 const WAIT_MS = 60_000
 const BLOCKS = 5
 
-test('a geth without WebSocket is followed block by block', {
+test('a master follows a geth without WebSocket block by block', {
   ...needs('geth'),
   timeout: scaled(400_000),
 }, async () => {
@@ -29,7 +29,7 @@ test('a geth without WebSocket is followed block by block', {
   try {
     for (let i = 0; i < BLOCKS; i++) {
       const { hash, number } = await net.produce()
-      await waitFor(`block ${number} is named`, WAIT_MS, async () =>
+      await waitFor(`block ${number} to be announced`, WAIT_MS, async () =>
         (await bodiesOf(log, 'headEvent')).at(-1)?.head.hash === hash ? true : undefined,
       )
     }

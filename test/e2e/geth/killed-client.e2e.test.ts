@@ -22,7 +22,7 @@ const BLOCKS_MORE = 6
 
 const headOf = async (node: GethNode): Promise<number> => Number(await node.rpc('eth_blockNumber'))
 
-test('a geth that was killed is brought to the head of the feed, though it takes lost blocks for known', {
+test('engine catch-up brings a killed geth to the head, although it treats blocks with lost state as known', {
   ...needs('geth'),
   ...FULL_SIZE_ONLY,
   timeout: scaled(400_000),
@@ -38,7 +38,7 @@ test('a geth that was killed is brought to the head of the feed, though it takes
       await net.produce({ txs: [await tx], to })
     }
     for (let i = 0; i < BLOCKS; i++) {
-      // A clean stop writes the state: without one the kill would cost it all.
+      // A clean stop persists the state. Without one, the kill would lose all of it.
       if (i === BLOCKS / 2) {
         await killed.stop()
         await killed.start()
@@ -49,7 +49,7 @@ test('a geth that was killed is brought to the head of the feed, though it takes
     await killed.start()
     const lost = await headOf(killed)
     t.diagnostic(`of ${BLOCKS} blocks the killed geth has the state of ${lost}`)
-    assert.ok(lost < BLOCKS, 'the kill cost it some state')
+    assert.ok(lost < BLOCKS, 'the kill must lose some state')
     for (let i = 0; i < BLOCKS_MORE; i++) await pay([leading])
 
     const log = createMemoryRecordLog()
@@ -69,10 +69,10 @@ test('a geth that was killed is brought to the head of the feed, though it takes
         master.follower.phase() === 'serving' ? true : undefined,
       )
     }
-    await waitFor('the killed geth to be level', WAIT_MS, async () =>
+    await waitFor('the killed geth to catch up', WAIT_MS, async () =>
       (await headOf(killed)) === BLOCKS + BLOCKS_MORE ? true : undefined,
     )
-    // The help may take several rounds, and each is counted after it has moved the head.
+    // Engine catch-up may take several rounds, and each is counted after it has moved the head.
     const missing = BLOCKS + BLOCKS_MORE - lost
     const given = await waitFor('the blocks to be counted', WAIT_MS, () => {
       const [, count] = /engine_blocks_total (\d+)$/m.exec(masters[1]?.metrics ?? '') ?? []

@@ -1,6 +1,6 @@
 /**
- * A cluster that is attached to a geth with a history, on default flags. Random requests get the archive's
- * answers while blocks come, after a reorganisation, and after a master and a replica are killed.
+ * A cluster attached to a running geth with some history, on default flags. Responses to random requests must
+ * match the archive node's while blocks arrive, after a reorg, and after a master and a replica are killed.
  */
 import assert from 'node:assert/strict'
 import test, { type TestContext } from 'node:test'
@@ -16,16 +16,16 @@ import { type LivingRig, startLivingRig } from './attached/rig.ts'
 
 const SIZES = { accounts: 2_000, slots: 6_000 }
 /**
- * More than the 128 blocks whose states the client keeps. So only the archive knows the first ones.
- * The last block is traced. It has a SELFDESTRUCT that is reverted.
+ * More than the 128 blocks whose states geth keeps, so only the archive has the first ones. The last block is
+ * traced; it contains a reverted SELFDESTRUCT.
  */
 const HISTORY = 149
 const REQUESTS = sized(120, 300)
 const REORG_DEPTH = 3
-/** Most of it is the start of six processes, which takes about 19 s of CPU. */
+/** Most of this is the startup of six processes, which takes about 19 s of CPU. */
 const FIRST_ANSWER_MS_MAX = 120_000
 
-test('a cluster beside a living geth answers like its archive', {
+test('a cluster attached to a running geth responds like its archive node', {
   ...needs('geth'),
   timeout: scaled(400_000),
 }, async (t) => {
@@ -38,7 +38,7 @@ test('a cluster beside a living geth answers like its archive', {
       isRight: (url) => isRight(rig, url),
       firstAnswerMsMax: FIRST_ANSWER_MS_MAX,
     })
-    t.diagnostic(`the first right answer came after ${Math.round(cluster.firstAnswerMs)} ms`)
+    t.diagnostic(`the first correct response came after ${Math.round(cluster.firstAnswerMs)} ms`)
     await judged(t, rig, cluster)
   } catch (thrown) {
     throw new Error(`the cluster's log:\n${cluster?.process.log.slice(-8_000)}`, { cause: thrown })
@@ -53,18 +53,21 @@ async function judged(t: TestContext, rig: LivingRig, cluster: AttachedCluster):
   const judge = await createLivingJudge({ rig, url: cluster.url }, (line) => said.push(line))
   await t.test('traces of state from before the feed need one request each', () => tracesCold(rig, cluster))
   rig.network.begin()
-  await t.test('while blocks come', (part) => isEqual(part, judge, said))
-  await t.test(`after a reorganisation of depth ${REORG_DEPTH}`, async (part) => {
+  await t.test('responses match while blocks arrive', (part) => isEqual(part, judge, said))
+  await t.test(`responses match after a reorg of depth ${REORG_DEPTH}`, async (part) => {
     await rig.network.reorg(REORG_DEPTH)
     await isEqual(part, judge, said)
   })
-  await t.test('after a master and a replica are killed', async (part) => {
+  await t.test('responses match after a master and a replica are killed', async (part) => {
     await Promise.all([cluster.kill('m1'), cluster.kill('r1')])
     await isEqual(part, judge, said)
   })
 }
 
-/** geth has no `trace_…`, so each answer is a replica's own. */
+/**
+ * Traces calls on state that is not local yet. geth has no `trace_…` methods, so every response is computed
+ * by a replica.
+ */
 async function tracesCold({ twin, world }: LivingRig, { url }: AttachedCluster): Promise<void> {
   const pair = { geth: twin, ours: url }
   const head = `0x${HISTORY.toString(16)}`
@@ -73,7 +76,7 @@ async function tracesCold({ twin, world }: LivingRig, { url }: AttachedCluster):
     FIRST_ANSWER_MS_MAX,
     async () => (await result(url, 'eth_blockNumber')) === head || undefined,
   )
-  // PUSH20 holder, BALANCE: more cold accounts than a trace may fetch one by one.
+  // PUSH20 holder, BALANCE: more missing accounts than a trace may fetch one by one.
   const reads = Array.from({ length: 60 }, (_, i) => `73${world.holder(i).slice(2)}31`)
   // Calls to a precompile without ether, with it, and without again.
   const calls = ['00', '01', '00'].map((wei) => `5f5f5f5f60${wei}60045af1`)
@@ -90,5 +93,5 @@ async function isEqual(part: TestContext, judge: LivingJudge, said: readonly str
   const report = await judge.run({ requests: REQUESTS, seed: part.name })
   part.diagnostic(summary(report, REQUESTS, performance.now() - startedMs))
   assert.equal(report.different, 0, said.join('\n'))
-  assert.ok(report.moved < REQUESTS / 10, `${report.moved} requests could not be judged`)
+  assert.ok(report.moved < REQUESTS / 10, `${report.moved} requests could not be compared`)
 }

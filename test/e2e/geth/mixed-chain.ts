@@ -1,5 +1,5 @@
 /**
- * A chain on a devnet with moving finality and reorganisations. Each block mixes adversarial vectors with
+ * Generates a devnet chain with advancing finality and reorgs. Each block mixes adversarial vectors with
  * ordinary transactions.
  */
 import { createPrng, type Prng } from '#lib/prng.ts'
@@ -13,14 +13,18 @@ export interface MixedChain {
   readonly chain: readonly BuiltBlock[]
   /** Adds a block to the head of the devnet. */
   block(net: BlockMaker): Promise<void>
-  /** Replaces the last `depth` blocks with `depth + 1` others, in one change of head. */
+  /** Replaces the last `depth` blocks with `depth + 1` others, in a single head change. */
   reorg(net: BlockMaker, depth: number): Promise<void>
 }
 
 const SAFE_BEHIND = 4
 const FINALIZED_BEHIND = 9
 
-/** @param options.isYoung no block is ever called safe or final */
+/**
+ * Creates the chain generator.
+ *
+ * @param options.isYoung never mark a block as safe or finalized
+ */
 export function createMixedChain(
   seed: number | string,
   { isYoung = false, hasBlobs = true } = {},
@@ -29,7 +33,7 @@ export function createMixedChain(
   let net: BlockMaker | undefined
   const rpc = async (method: string, ...params: unknown[]): Promise<unknown> => {
     const [node] = net?.nodes ?? []
-    if (node === undefined) throw new Error('a devnet has a node')
+    if (node === undefined) throw new Error('the devnet has no node')
     return node.rpc(method, ...params)
   }
   const vectors = createVectors(prng.child('vectors'), async (address) =>
@@ -53,7 +57,7 @@ export function createMixedChain(
     const undo = [vectors.mark(), users.mark()]
     before.push(() => undo.forEach((each) => each()))
     const parent = chain.at(-1)?.hash ?? base
-    if (net === undefined) throw new Error('a block is made on a devnet')
+    if (net === undefined) throw new Error('no devnet to build the block on')
     const block = together(await parts(chain.length === 0))
     const marks = { safe: chain.at(-SAFE_BEHIND)?.hash, finalized: chain.at(-FINALIZED_BEHIND)?.hash }
     chain.push(await net.produce({ ...block, ...(!isYoung && marks), parent }))
@@ -74,7 +78,7 @@ export function createMixedChain(
   }
 }
 
-/** Ordinary users: transfers of a token, and transactions of each type, some of which fail. */
+/** Generates ordinary traffic: token transfers and transactions of each type, some of which fail. */
 function createUsers(prng: Prng) {
   const user = new Wallet('user')
   const sink: Hex = '0x00000000000000000000000000000000000051c4'

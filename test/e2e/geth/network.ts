@@ -1,7 +1,7 @@
 /**
- * A chain that grows independently of its clients. Its own node builds blocks at a steady pace and announces
- * them to the clients (fed-client.ts). A reorganisation replaces the newest blocks with a branch that is one
- * block longer, in one change of head.
+ * Test fixture: a chain that grows independently of its execution clients. A dedicated node builds blocks at
+ * a steady rate and announces them to the clients (fed-client.ts). A reorg replaces the newest blocks with a
+ * branch that is one block longer, in a single head change.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Alloc, type BlockMaker, type BuildOptions, type BuiltBlock, Devnet } from './devnet.ts'
@@ -35,9 +35,9 @@ export class Network implements BlockMaker {
     readonly clients: number
     readonly blockTimeMs: number
     readonly alloc?: Alloc
-    /** What its blocks hold. Default: all difficult kinds of state changes. */
+    /** Generates the block contents. Default: all edge cases of state changes. */
     readonly scenario?: Scenario
-    /** Further options of every node. */
+    /** Extra options for every node. */
     readonly args?: readonly string[]
     /** Kind of the clients. The builder is always an archive. */
     readonly kind?: 'archive' | 'ordinary'
@@ -95,7 +95,7 @@ export class Network implements BlockMaker {
     return this.#make(() => this.#scenario.reorg(this, depth))
   }
 
-  /** Builds blocks at a steady pace until `quiet()`. */
+  /** Builds blocks at a steady rate until `quiet()`. */
   begin(): void {
     if (this.#running) return
     this.#running = true

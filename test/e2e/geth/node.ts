@@ -1,5 +1,6 @@
 /**
- * An unmodified geth without peers. It only learns of blocks that the test gives it through the Engine API.
+ * Runs an unmodified geth without peers. It only receives the blocks that the test sends through the Engine
+ * API.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createHmac } from 'node:crypto'
@@ -12,7 +13,7 @@ import { scaled } from '#test/support/wait.ts'
 
 export type Json = Record<string, unknown>
 
-/** Longer than any pause in a test, so a node that does not answer in time has failed. */
+/** Longer than any pause in a test, so a node that does not respond in time has failed. */
 const ANSWER_MS = 60_000
 
 export interface NodeSettings {
@@ -22,13 +23,13 @@ export interface NodeSettings {
   readonly jwtSecret: string
   readonly jwtFile: string
   readonly gasLimit: number
-  /** Default: 7331, which is not the chain's id. */
+  /** Default: 7331, which differs from the chain ID. */
   readonly networkId?: bigint
   /** Scheme of the state trie. Default: hash, as an archive. */
   readonly scheme?: 'hash' | 'path'
   /**
-   * An archive has all states and namespaces (default). An ordinary node runs as its operator would start it:
-   * default flags, recent states only, and a socket for programs on the same machine.
+   * An archive node (the default) has all states and namespaces. An ordinary node runs as an operator would
+   * start it: default flags, recent states only, and an IPC socket.
    */
   readonly kind?: 'archive' | 'ordinary'
   readonly args: readonly string[]
@@ -54,7 +55,7 @@ export class GethNode {
   get webSocket(): string {
     return `ws://127.0.0.1:${this.ports.ws}`
   }
-  /** The socket of an ordinary node. It serves every namespace. */
+  /** The IPC socket of an ordinary node. It serves every namespace. */
   get ipc(): string {
     return join(this.settings.dir, 'geth.ipc')
   }
@@ -136,8 +137,8 @@ export class GethNode {
   }
 
   /**
-   * SIGINT is a clean stop. After SIGKILL a young geth has lost its recent state, so reset it and replay the
-   * chain.
+   * Stops the node. SIGINT is a clean stop. After SIGKILL a geth with a short chain has lost its recent
+   * state, so reset it and replay the chain.
    */
   async stop(signal: 'SIGINT' | 'SIGKILL' = 'SIGINT'): Promise<void> {
     const child = this.#process
@@ -162,7 +163,7 @@ export class GethNode {
     return this.#post(this.http, method, params, {})
   }
 
-  /** The authenticated port (JWT, HS256). */
+  /** Calls a method on the authenticated Engine API port (JWT, HS256). */
   engine(method: string, ...params: unknown[]): Promise<unknown> {
     const text = (value: unknown) => Buffer.from(JSON.stringify(value)).toString('base64url')
     const head = `${text({ alg: 'HS256', typ: 'JWT' })}.${text({ iat: Math.floor(Date.now() / 1_000) })}`

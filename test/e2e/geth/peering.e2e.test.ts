@@ -1,6 +1,6 @@
 /**
- * Masters connect their clients as peers. Two real geths find each other through the feed, also after a
- * restart. A client without the `admin` namespace is reported.
+ * Masters connect their execution clients as peers. Two real geth nodes find each other through the feed,
+ * even after a restart. A client without the `admin` namespace is reported.
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -21,7 +21,7 @@ const state = (master: RunningMaster): string | undefined =>
   master.follower.maintenance.status().aids.find(({ what }) => what === 'peering')?.state
 const peers = async (node: GethNode): Promise<number> => Number(await node.rpc('net_peerCount'))
 
-test('the clients of two masters become peers', {
+test('two masters connect their execution clients as peers', {
   ...needs('geth'),
   timeout: scaled(400_000),
 }, async (t) => {
@@ -47,20 +47,20 @@ test('the clients of two masters become peers', {
       for (const node of [first, second])
         await waitFor('a peer', WAIT_MS, async () => ((await peers(node)) === 1 ? true : undefined))
       for (const master of [m1, m2])
-        await waitFor('its word', WAIT_MS, () =>
+        await waitFor('the peering status', WAIT_MS, () =>
           state(master) === 'on: connected to 1 of 1 other clients' ? true : undefined,
         )
     }
 
-    await t.test('the two are connected, and the status reports it', connected)
+    await t.test('the clients are connected, and the status reports it', connected)
     await t.test('a client without the admin namespace is reported and gets no peers', async () => {
       const why = await waitFor('why', WAIT_MS, () => state(m3))
-      assert.match(why, /^not offered by the client: .*admin_nodeInfo does not exist/)
+      assert.match(why, /^not supported by the client: .*admin_nodeInfo does not exist/)
       assert.equal(await peers(third), 0)
     })
     await t.test('a client that restarts at another address is found again', FULL_SIZE_ONLY, async () => {
       await second.stop()
-      await second.start() // port 0 gives another port
+      await second.start() // with port 0 it gets a different port
       await connected()
       const given = ((await first.rpc('admin_peers')) as { network: { static: boolean } }[]).map(
         ({ network }) => network.static,

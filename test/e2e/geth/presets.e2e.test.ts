@@ -1,6 +1,6 @@
 /**
- * Public chains in geth's genesis files. Each file gives the known genesis block, and the built-in rules of
- * the chain equal those in the file.
+ * Checks the built-in public chains against geth's genesis files. Each file must yield the known genesis
+ * block, and the chain's built-in rules must equal those in the file.
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -44,14 +44,14 @@ test('mainnet, sepolia and hoodi have the right genesis block and built-in rules
   }
 })
 
-/** The numbers or times on both sides of each fork. */
+/** Returns the block numbers or timestamps on both sides of each fork. */
 function ends(config: Record<string, unknown>, key: RegExp): number[] {
   return Object.entries(config).flatMap(([name, at]) =>
     key.test(name) && typeof at === 'number' ? [Math.max(at - 1, 0), at] : [],
   )
 }
 
-test('an unknown chain name is refused, and the error contains it', () => {
+test('an unknown chain name is rejected with an error that contains it', () => {
   const genesis = JSON.stringify({ config: 'goerli', alloc: {} })
   assert.throws(
     () => parseGenesis(genesis),

@@ -1,6 +1,7 @@
 /**
- * A master without a store beside a geth whose HTTP port has the default namespaces. The deltas of blocks with
- * difficult transactions, proven by `eth_getProof` alone, equal those of executing all blocks since the genesis.
+ * A stateless master follows a geth whose HTTP port has only the default namespaces. For blocks with
+ * edge-case transactions, the deltas proven with `eth_getProof` alone must equal those from executing all
+ * blocks since genesis.
  */
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'
@@ -40,7 +41,7 @@ import { Wallet } from './wallet.ts'
 const BLOCKS = sized(30, 60)
 const DEFAULT_NAMESPACES = /^(eth|net|web3)_/
 
-/** Refuses the other namespaces in geth's words, and counts the keys that it is asked for. */
+/** Wraps a client so that it rejects other namespaces with geth's error, and counts the requested keys. */
 function onDefaultFlags(client: ExecutionClient, count: { keys: number }): ExecutionClient {
   const ask: ExecutionClient['ask'] = async (method, params) => {
     if (!DEFAULT_NAMESPACES.test(method))
@@ -78,7 +79,7 @@ async function difficultChain(fork: 'osaka' | 'amsterdam'): Promise<Devnet> {
 }
 
 for (const fork of ['osaka', 'amsterdam'] as const)
-  test(`${fork}: blocks are proven by standard methods alone, with the deltas of executing from genesis`, {
+  test(`${fork}: blocks proven with standard methods alone have the same deltas as execution from genesis`, {
     ...needs('geth'),
     timeout: scaled(400_000),
   }, async (t) => {
@@ -98,7 +99,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
         isDialled: false,
         clock,
       })
-      // geth gives access lists of blocks on its authenticated port alone.
+      // geth serves block access lists only on its authenticated port.
       const engine: EngineClient = {
         async ask(method, params) {
           return { result: await net.nodes[0]?.engine(method, ...params) }
@@ -134,22 +135,22 @@ for (const fork of ['osaka', 'amsterdam'] as const)
         const { hash } = (await client.call('eth_getBlockByNumber', [`0x${number.toString(16)}`, false])) as {
           hash: never
         }
-        const fetched = (await chain.fetch(hash)) ?? assert.fail('the client has the block')
-        assert(fetched !== 'gap', 'the client has the state')
+        const fetched = (await chain.fetch(hash)) ?? assert.fail('the client lacks the block')
+        assert(fetched !== 'gap', 'the client lacks the state')
         const { block } = fetched
         const executed = executeBlock(block, genesis.config.rulesAt(number, block.header.timestamp), whole)
         if (executed.kind === 'refused') assert.fail(executed.reason)
         whole.applyDelta(executed.delta)
         whole.hashes.set(number, block.header.hash)
         const outcome = await chain.execute(fetched, executor)
-        assert(outcome !== 'gap', 'the client has the state')
+        assert(outcome !== 'gap', 'the client lacks the state')
         if ('refusal' in outcome) assert.fail(JSON.stringify(outcome.refusal))
         assert.deepEqual(outcome.frame.block, refOf(block.header))
         assert.equal(outcome.frame.deltaHash, toHex(executed.deltaHash), `block ${number}`)
         assert.equal(outcome.frame.level, 'root')
       }
       rounds.sort((a, b) => a - b)
-      // A list names all keys, so only the neighbours of removed ones can take a second round.
+      // An access list names all keys, so only the neighbours of removed keys can need a second round.
       if (source === 'bal') assert((rounds.at(-1) ?? 0) <= 2, `${rounds.at(-1)} rounds`)
       t.diagnostic(
         `rounds: ${rounds[BLOCKS >> 1]} in the median, ${rounds.at(-1)} at most; ${Math.round(count.keys / BLOCKS)} keys a block`,

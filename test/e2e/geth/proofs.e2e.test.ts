@@ -1,6 +1,6 @@
 /**
- * A cluster whose stores keep a state trie, with a real geth. Its proofs equal geth's at every block within
- * the horizon, also after reorganisations.
+ * A cluster whose stores keep a state trie follows a real geth. Its proofs must equal geth's at every block
+ * within the state history, including after reorgs.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -19,14 +19,14 @@ const BLOCKS = 50
 const PROOFS = sized(80, 150)
 const WAIT_MS = 60_000
 
-test('proofs within the horizon match geth’s, and every block is verified by its state root', {
+test('proofs within the state history match geth’s, and every block is verified against its state root', {
   ...needs('geth'),
   timeout: scaled(300_000),
 }, async () => {
   const scenario = createScenario()
   const net = await Devnet.start({ alloc: scenario.alloc })
   const [node] = net.nodes
-  if (node === undefined) throw new Error('a devnet has a node')
+  if (node === undefined) throw new Error('the devnet has no node')
   let cluster: Cluster | undefined
   try {
     for (let i = 0; i < 20; i++) await scenario.block(net)
@@ -77,7 +77,7 @@ test('proofs within the horizon match geth’s, and every block is verified by i
   }
 })
 
-/** Senders, receivers and created contracts of all blocks. */
+/** Returns the senders, recipients and created contracts of all blocks. */
 async function touched(url: string, blocks: number): Promise<`0x${string}`[]> {
   const found = new Set<`0x${string}`>()
   for (let number = 1; number <= blocks; number++) {

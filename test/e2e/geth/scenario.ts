@@ -1,7 +1,7 @@
 /**
- * A chain with all difficult kinds of state changes: transfers of every transaction type, creations, ERC-20
- * traffic, SELFDESTRUCT (same transaction, older contract, reverted), EIP-7702 delegations set and cleared,
- * blobs, withdrawals, moving finality, reorgs.
+ * Generates a chain with all edge cases of state changes: transfers of every transaction type, creations,
+ * ERC-20 traffic, SELFDESTRUCT (same transaction, older contract, reverted), EIP-7702 delegations set and
+ * cleared, blobs, withdrawals, advancing finality and reorgs.
  */
 import { type BlockMaker, type BuiltBlock, type Hex, toHex } from './devnet.ts'
 import { callData, fund, Wallet } from './wallet.ts'
@@ -10,7 +10,7 @@ export interface Scenario {
   readonly alloc: ReturnType<typeof fund>
   /** Adds a block to the head of the devnet. */
   block(net: BlockMaker): Promise<BuiltBlock>
-  /** Replaces the last `depth` blocks with `depth + 1` others, in one change of head. */
+  /** Replaces the last `depth` blocks with `depth + 1` others, in a single head change. */
   reorg(net: BlockMaker, depth: number, afterBlock?: () => Promise<unknown>): Promise<void>
   readonly chain: readonly BuiltBlock[]
 }
@@ -19,7 +19,11 @@ export interface Scenario {
 const SAFE_BEHIND = 8
 const FINALIZED_BEHIND = 16
 
-/** @param weight `light`: only one transfer of tokens in a block, for a fast chain on a busy machine */
+/**
+ * Creates the chain generator.
+ *
+ * @param weight `light` puts only one token transfer in each block, for a fast chain on a busy machine
+ */
 export function createScenario(weight: 'full' | 'light' = 'full'): Scenario {
   const main = new Wallet('main')
   const other = new Wallet('other')
@@ -142,7 +146,7 @@ export function createScenario(weight: 'full' | 'light' = 'full'): Scenario {
     },
     async reorg(net, depth, afterBlock) {
       const [node] = net.nodes
-      if (node === undefined) throw new Error('a devnet has a node')
+      if (node === undefined) throw new Error('the devnet has no node')
       chain.splice(-depth)
       const undone = nonces.splice(-depth)
       for (const [i, wallet] of wallets.entries()) wallet.nonce = undone[0]?.[i] ?? wallet.nonce
@@ -161,6 +165,6 @@ const fresh = (n: number): Hex => `0x${(0xabcd_0000 + n).toString(16).padStart(4
 
 async function genesisHash(net: BlockMaker): Promise<Hex> {
   const [node] = net.nodes
-  if (node === undefined) throw new Error('a devnet has a node')
+  if (node === undefined) throw new Error('the devnet has no node')
   return ((await node.rpc('eth_getBlockByNumber', '0x0', false)) as { hash: Hex }).hash
 }

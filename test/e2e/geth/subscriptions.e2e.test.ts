@@ -1,6 +1,6 @@
 /**
- * Subscribers of a cluster get what subscribers of its geth get: the same events in the same order, without a gap
- * or a repeat, while the chain is reorganised and replicas are killed.
+ * Subscribers of a cluster must receive the same events as subscribers of its geth, in the same order and
+ * without gaps or duplicates, while the chain reorgs and replicas are killed.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -16,12 +16,12 @@ import { createScenario } from './scenario.ts'
 
 const WAIT_MS = 60_000
 
-test('subscribers hear what geth tells, while replicas are killed', {
+test('subscribers receive the same events as from geth while replicas are killed', {
   ...needs('geth'),
   timeout: scaled(1_200_000),
 }, async (t) => {
   const scenario = createScenario()
-  // The first node builds the blocks, and goes back to build others. The cluster follows the second one.
+  // The first node builds the blocks, and rewinds to build other branches. The cluster follows the second.
   const net = await Devnet.start({ alloc: scenario.alloc, nodes: 2 })
   const node = net.nodes[1] as GethNode
   let cluster: Cluster | undefined
@@ -44,9 +44,12 @@ test('subscribers hear what geth tells, while replicas are killed', {
         await served(gateway.url)
       }
     }
-    /** A busy master would leave out the heads of a new branch that lie below its old head. */
+    /**
+     * Waits until the master has seen the head. A busy master would skip the heads of a new branch that are
+     * below its old head.
+     */
     const heard = (): Promise<unknown> =>
-      waitFor('the master to hear of the head', WAIT_MS, async () => {
+      waitFor('the master to see the head', WAIT_MS, async () => {
         const metrics = await (await fetch(`${operators[0]}/metrics`)).text()
         return metrics.includes(`drover_master_client_head_block ${scenario.chain.length}\n`) || undefined
       })
@@ -54,27 +57,27 @@ test('subscribers hear what geth tells, while replicas are killed', {
     const [geth, user] = [await subscribe(node.webSocket), await subscribe(gateway.url, 'cursors')]
     subscribers.push(geth, user)
 
-    await t.test('blocks and a reorganisation', async () => {
+    await t.test('events match for new blocks and a reorg', async () => {
       await grow(4)
       await scenario.reorg(net, 1, heard)
       await served(gateway.url)
       await sameEvents(geth, user)
     })
-    await t.test('the master is busy while the client has several heads', async () => {
+    await t.test('events match when the master is busy during several head changes', async () => {
       master.signal('SIGSTOP')
       for (let i = 0; i < 3; i++) await scenario.block(net)
       master.signal('SIGCONT')
       await served(gateway.url)
       await sameEvents(geth, user)
     })
-    await t.test('a replica is killed, and the chain is reorganised without it', async () => {
+    await t.test('events match when a replica is killed and misses a reorg', async () => {
       await first.kill('SIGKILL')
       await grow(2)
       await scenario.reorg(net, 3, heard)
       await served(gateway.url)
       await sameEvents(geth, user)
     })
-    await t.test('the replica comes back, and the other one is killed', async () => {
+    await t.test('events match when that replica returns and the other one is killed', async () => {
       await first.start()
       await served(replicas[0]?.url ?? '')
       await second.kill('SIGKILL')
@@ -83,7 +86,7 @@ test('subscribers hear what geth tells, while replicas are killed', {
       await served(gateway.url)
       await sameEvents(geth, user)
     })
-    await t.test('a gateway stops, and the next one goes on behind the cursors of the user', async () => {
+    await t.test('a subscriber resumes from its cursors on the next gateway after one stops', async () => {
       await gateway.process.stop()
       assert.equal(await user.closed, 1001)
       for (let i = 0; i < 2; i++) {
@@ -106,7 +109,7 @@ test('subscribers hear what geth tells, while replicas are killed', {
 async function sameEvents(wanted: Subscriber, got: Subscriber): Promise<void> {
   for (const kind of KINDS) {
     const [all, ours] = [wanted.events[kind], got.events[kind]]
-    // Either subscriber may be the later one.
+    // Either subscriber may lag behind the other.
     await waitFor(`as many events of ${kind} as geth has sent`, WAIT_MS, () =>
       all.length > 0 && ours.length === all.length ? true : undefined,
     ).catch((thrown: unknown) => {

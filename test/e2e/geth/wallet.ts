@@ -1,5 +1,5 @@
 /**
- * Offline signing for devnet tests. A wallet counts its own nonce, and can deploy the compiled contracts of
+ * Offline signing for devnet tests. A wallet tracks its own nonce, and can deploy the compiled contracts of
  * contracts.sol.
  */
 import { createHash } from 'node:crypto'
@@ -94,8 +94,8 @@ export class Wallet {
     })
   }
   /**
-   * A blob transaction without a KZG library: the zero blob's commitment and proofs are the point at
-   * infinity. The result has Osaka's network format.
+   * Signs a blob transaction without a KZG library: the zero blob's commitment and proofs are the point at
+   * infinity. The result is in Osaka's network format.
    */
   async blobTransaction(request: Request, blobs = 1): Promise<Hex> {
     const infinity = `0xc0${'00'.repeat(47)}` as Hex
@@ -115,7 +115,7 @@ export class Wallet {
   }
 }
 
-/** Gives each wallet a million ether. */
+/** Returns a genesis allocation of a million ether for each wallet. */
 export function fund(...wallets: readonly Wallet[]): Alloc {
   return Object.fromEntries(wallets.map((wallet) => [wallet.address, { balance: toHex(10n ** 24n) }]))
 }

@@ -4,10 +4,10 @@ import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { playIndependence } from './attached/independence.ts'
 
 test(
-  'a cluster beside a living geth becomes independent of it',
+  'a cluster attached to a running geth syncs its state and then serves without it',
   { ...needs('geth'), ...FULL_SIZE_ONLY },
   (t) =>
-    playIndependence({ accounts: 10_000, kills: 1, requests: 400, findsBy: 'overlay' }, async (name, scene) =>
+    playIndependence({ accounts: 10_000, kills: 1, requests: 400, findsBy: 'gossip' }, async (name, scene) =>
       t.diagnostic(`${name}: ${await scene()}`),
     ),
 )

@@ -1,6 +1,6 @@
 /**
- * Imports a chain file into a store and onto a feed, from which a replica answers. A file with one wrong bit
- * is refused, and a killed import continues.
+ * Imports a chain file into a store and onto a feed, from which a replica serves it. A file with one flipped
+ * bit is rejected, and a killed import resumes.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -38,7 +38,7 @@ const importing = (
   DroverProcess.run('import', chain, '--genesis', genesis, '--datadir', join(dir, 'import'), ...more)
 
 test(
-  'a replica with a trie answers from the imported conformance chain; repeating the import changes nothing',
+  'a replica with a trie serves the imported conformance chain, and a repeated import changes nothing',
   options,
   () =>
     inFolder(async (dir) => {
@@ -59,7 +59,7 @@ test(
           'strict',
         ],
         ...['--port', String(port), '--link', `unix:${join(dir, 'replica.sock')}`, '--proof-level', 'root'],
-        // Old receipts have their blocks executed, by a thread of low priority.
+        // Old receipts require re-executing their blocks, in a low-priority thread.
         ...['--rpc-evm-timeout', '30s'],
       )
       try {
@@ -69,7 +69,7 @@ test(
         assert.match(output, /"message":"imported".*"head":54.*"blocks":54/)
         await replica.start()
         const url = `http://127.0.0.1:${port}`
-        // The last block becomes safe and final in a later record than the one that makes it the head.
+        // The last block becomes safe and finalized in a later record than the one that makes it the head.
         for (const tag of ['latest', 'safe', 'finalized'])
           await waitFor(`the ${tag} block`, WAIT_MS, async () => {
             const block = (await result(url, 'eth_getBlockByNumber', [tag, false])) as { hash: string }
@@ -92,7 +92,7 @@ test(
 )
 
 test(
-  'a file or a genesis with one wrong bit is refused, and the error names the block and the field',
+  'import rejects a file or a genesis with one flipped bit, and names the block and the field',
   options,
   () =>
     inFolder(async (dir) => {
@@ -104,7 +104,7 @@ test(
       assert.equal(flipped.code, 1)
       assert.match(
         flipped.output,
-        /block \d+ \(?0x.*is not valid: \w+: .*import\/refused|chain file is not blocks as RLP: at byte \d+.*import\/malformed/,
+        /block \d+ \(?0x.*is not valid: \w+: .*import\/refused|malformed chain file at byte \d+.*import\/malformed/,
       )
       const genesis = JSON.parse(readFileSync(GENESIS, 'utf8')) as {
         alloc: Record<string, { balance: string }>
@@ -121,7 +121,7 @@ test(
     }),
 )
 
-test('a killed import continues, and a file that ends within a block is reported', options, () =>
+test('a killed import resumes, and a file that is truncated within a block is reported', options, () =>
   inFolder(async (dir) => {
     const whole = readFileSync(CHAIN)
     const half = join(dir, 'half.rlp')

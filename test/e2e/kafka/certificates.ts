@@ -1,6 +1,6 @@
 /**
- * Creates a certificate authority, and key stores for brokers with certificates that it signed. It uses
- * Java's keytool.
+ * Uses Java's keytool to create a certificate authority, and broker key stores with certificates that it
+ * signed.
  */
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
@@ -8,10 +8,11 @@ import { join } from 'node:path'
 export const STORE_PASSWORD = 'changeit'
 
 export interface Authority {
-  /** PEM. */
+  /** Path of the CA certificate, in PEM. */
   readonly file: string
   /**
-   * A PKCS12 key store with a certificate for these names.
+   * Creates a PKCS12 key store with a certificate for these names.
+   *
    * @param names in keytool's syntax, like `ip:127.0.0.1`
    */
   storeFor(name: string, names: string): string

@@ -19,7 +19,10 @@ const STALL_MS = 1_000
 const WAIT_MS = 60_000
 const LOG_BYTES = 3_000
 
-test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: scaled(300_000) }, async (t) => {
+test('a cluster on Kafka keeps serving through the failure of each component', {
+  ...rigNeeds('kafka'),
+  timeout: scaled(300_000),
+}, async (t) => {
   const rig = await openKafkaRig({
     blockTimeMs: 400,
     masters: 2,
@@ -53,7 +56,7 @@ test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: scaled(300_000) }, a
     await step('continues without its leading master', async () => {
       const { master, name } = await leaderOf(rig)
       await master.kill('SIGKILL')
-      // A gateway that is behind grows by the dead master's blocks too, so the feed must show the takeover.
+      // A lagging gateway could advance on the dead master's blocks alone, so check the takeover on the feed.
       await waitFor('a block of the other master', WAIT_MS, async () =>
         (await leaderOf(rig)).name === name ? undefined : true,
       )
@@ -76,7 +79,7 @@ test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: scaled(300_000) }, a
       FULL_SIZE_ONLY,
     )
     await step(
-      'two clients under maintenance stall one after the other, and users notice neither',
+      'two execution clients under maintenance stall one after the other, and users notice neither',
       async () => {
         const both = [0, 1].map((place) =>
           stallUnderLease(rig, place, { stallMs: STALL_MS, waitMs: WAIT_MS }),
@@ -93,11 +96,11 @@ test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: scaled(300_000) }, a
       },
       FULL_SIZE_ONLY,
     )
-    await step('continues after a reorganisation', async () => {
+    await step('continues after a reorg', async () => {
       await network.reorg(2)
       await grows(gateway.url, BLOCKS)
     })
-    await step('a killed replica continues from its store', async () => {
+    await step('a killed replica resumes from its store', async () => {
       const [replica] = replicas
       assert.ok(replica)
       await replica.process.kill('SIGKILL')
@@ -106,18 +109,18 @@ test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: scaled(300_000) }, a
     })
     await Promise.all(hammers.map((hammer) => hammer.stop()))
     await rig.quiet()
-    await t.test('no head went back', () => {
+    await t.test('the head never moved backwards', () => {
       for (const { wrongs, answers } of hammers) {
         assert.deepEqual(wrongs, [])
         assert.ok(answers > 0)
       }
     })
-    await t.test('every block is on the feed, and replicas match the client exactly', async () => {
+    await t.test('every block is on the feed, and replicas match the execution client exactly', async () => {
       await exactReplicas(cluster, rig.reference, rig.accounts)
       const frames = await framesOf(cluster)
       const repeated = [...frames.values()].filter((times) => times > 1).length
-      // The number depends on the machine: if a master is slower than the grace, another one publishes the
-      // same block.
+      // The number depends on the machine: if a master is slower than the grace period, another one publishes
+      // the same block.
       t.diagnostic(`${repeated} of ${frames.size} were published twice`)
       assert.ok(repeated < frames.size / 2, `${repeated} of ${frames.size} were published twice`)
       await likeFromScratch(cluster, rig.genesisFile)

@@ -1,6 +1,6 @@
 /**
- * Copies a feed from an embedded host to Kafka, checks and shows it there, copies it back and trims it. A
- * stopped copy continues where it ended.
+ * Copies a feed from an embedded host to Kafka, verifies and inspects it there, copies it back and trims it.
+ * An interrupted copy resumes where it stopped.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -17,7 +17,7 @@ import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { scaled } from '#test/support/wait.ts'
 
-test('a feed moves from one machine to Kafka', {
+test('a feed can be copied from an embedded host to Kafka and back', {
   ...needs('kafka', 'anvil'),
   ...FULL_SIZE_ONLY,
   timeout: scaled(400_000),

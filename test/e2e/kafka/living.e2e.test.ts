@@ -1,6 +1,6 @@
 /**
- * A cluster beside a geth with a history, with its feed on Kafka. All masters are away for longer than the client
- * keeps states, so the feed goes on at a newer block. Then everything is restarted, the broker too.
+ * A cluster attached to a running geth, with its feed on Kafka. All masters are down for longer than geth
+ * keeps states, so the feed skips ahead to a newer block. Then everything is restarted, including the broker.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -25,7 +25,7 @@ const GAP_BLOCKS = 135
 const REQUESTS = 100
 const WAIT_MS = 180_000
 
-test('a cluster beside a living geth keeps its feed on Kafka', {
+test('a cluster attached to a running geth works with its feed on Kafka', {
   ...needs('geth', 'kafka'),
   ...FULL_SIZE_ONLY,
   timeout: scaled(900_000),
@@ -38,12 +38,12 @@ test('a cluster beside a living geth keeps its feed on Kafka', {
   await broker.start()
   const rig = await startLivingRig({ ...SIZES, seed: 'kafka', history: HISTORY })
   stack.defer(rig.stop)
-  const dir = mkdtempSync(join(tmpdir(), 'drover-living-kafka-'))
+  const dir = mkdtempSync(join(tmpdir(), 'drover-attached-kafka-'))
   stack.defer(() => rmSync(dir, { recursive: true, force: true }))
   const [masterLink, replicaLink] = ['m1', 'r1'].map((name) => `unix:${join(dir, `${name}.sock`)}`)
   const port = await freePort()
   const url = `http://127.0.0.1:${port}`
-  const feed = ['--feed', `kafka://${broker.address}/living`]
+  const feed = ['--feed', `kafka://${broker.address}/attached`]
   const master = new DroverProcess(
     ...['master', '--id', 'm1', '--client', `ipc:${rig.socket}`, ...feed, '--datadir', join(dir, 'm1')],
     ...['--port', '0', '--link', String(masterLink)],
@@ -73,7 +73,7 @@ test('a cluster beside a living geth keeps its feed on Kafka', {
     await rig.network.block()
     await rig.inStep()
     const head = await result(rig.twin, 'eth_blockNumber')
-    await waitFor(`block ${Number(head)} is served`, WAIT_MS, async () =>
+    await waitFor(`block ${Number(head)} to be served`, WAIT_MS, async () =>
       (await answer(url, 'eth_blockNumber', [])).result === head ? true : undefined,
     )
     return Number(head)
@@ -86,20 +86,20 @@ test('a cluster beside a living geth keeps its feed on Kafka', {
       t.test(name, async (part) => {
         await work()
         await inStep()
-        // It asks for blocks from now on, because the client has dropped the states before a gap.
+        // Only query blocks from now on, because geth has pruned the states before a gap.
         await isEqual(part, await createLivingJudge({ rig, url }, (line) => said.push(line)), said)
       })
-    await step('it answers like the archive', async () => {})
-    await step('the feed goes on at a newer block after a gap that no master can fill', async () => {
+    await step('responses match the archive node', async () => {})
+    await step('the feed skips ahead to a newer block after a gap that no master can fill', async () => {
       const before = Number(await result(url, 'eth_blockNumber'))
       await master.stop()
       for (let made = 0; made < GAP_BLOCKS; made++) await rig.network.block()
       await rig.inStep()
       await master.start(WAIT_MS)
       assert.ok((await inStep()) > before + GAP_BLOCKS)
-      assert.match(master.log, /the feed goes on at a newer block/)
+      assert.match(master.log, /skipping the feed ahead to a newer block/)
     })
-    await step('everything is restarted, the broker too', async () => {
+    await step('the cluster recovers from a restart of everything, including the broker', async () => {
       await stopAll()
       await broker.stop()
       await rig.client.restart()
@@ -116,5 +116,5 @@ test('a cluster beside a living geth keeps its feed on Kafka', {
 async function isEqual(part: TestContext, judge: LivingJudge, said: readonly string[]): Promise<void> {
   const report = await judge.run({ requests: REQUESTS, seed: part.name })
   assert.equal(report.different, 0, said.join('\n'))
-  assert.ok(report.moved < REQUESTS / 10, `${report.moved} requests could not be judged`)
+  assert.ok(report.moved < REQUESTS / 10, `${report.moved} requests could not be compared`)
 }

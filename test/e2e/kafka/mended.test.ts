@@ -50,7 +50,7 @@ const opener = (broker: KafkaBroker) => (): Promise<RecordLog> =>
   openKafkaRecordLog({ ...OPEN, brokers: [broker.address], topic: TOPIC, mayCreate: true })
 
 test(
-  'the error for a too small max.message.bytes names the command that corrects it, and the command works',
+  'the error for a too small max.message.bytes includes a command that fixes it',
   { ...needs('kafka'), ...FULL_SIZE_ONLY },
   () =>
     withBroker({}, async (broker) => {
@@ -72,13 +72,13 @@ test(
       const mending = /kafka-configs\.sh --bootstrap-server \S+ (.*)$/.exec(said)?.[1]
       assert.ok(mending !== undefined, said)
       broker.command(CONFIGS, ...mending.split(' '))
-      const mended = await waitFor('the topic to be mended', BACK_MS, open)
+      const mended = await waitFor('the topic to be repaired', BACK_MS, open)
       assert.deepEqual(await mended.append([big]), [2])
       await Promise.all([log.close(), mended.close()])
     }),
 )
 
-test('a refused user gets access as soon as the brokers know it, without any restart', {
+test('a rejected user gets access as soon as it is added to the brokers, without a restart', {
   ...needs('kafka'),
   ...FULL_SIZE_ONLY,
 }, async () => {
@@ -96,17 +96,17 @@ test('a refused user gets access as soon as the brokers know it, without any res
     const sasl: KafkaSasl = { mechanism: 'SCRAM-SHA-512', username: 'drover', password: 'sesame' }
     const open = (): Promise<RecordLog> =>
       openKafkaRecordLog({ ...OPEN, brokers: [users], topic: TOPIC, mayCreate: true, sasl })
-    await assert.rejects(open(), fails('feed/refused', /refuse the user/))
+    await assert.rejects(open(), fails('feed/refused', /rejected the credentials/))
     const user = ['--alter', '--entity-type', 'users', '--entity-name', 'drover']
     broker.command(CONFIGS, ...user, '--add-config', 'SCRAM-SHA-512=[password=sesame]')
-    const log = await waitFor('to be let in', BACK_MS, open)
+    const log = await waitFor('the credentials to be accepted', BACK_MS, open)
     assert.deepEqual(await log.append([utf8('a')]), [0])
     await log.close()
   })
 })
 
 test(
-  "a master's clock that jumps two hours ahead and back does no harm",
+  "the feed tolerates a master's clock jumping two hours ahead and back",
   { ...needs('kafka'), ...FULL_SIZE_ONLY },
   () =>
     withBroker({}, async (broker) => {
@@ -128,7 +128,7 @@ test(
 )
 
 const disk = smallDisksMissing()
-test('a broker with a full disk loses no acknowledged record, and continues when there is room', {
+test('a broker with a full disk loses no acknowledged record, and resumes when space is freed', {
   ...(disk === undefined ? needs('kafka') : { skip: disk }),
   ...FULL_SIZE_ONLY,
   timeout: scaled(400_000),
@@ -158,7 +158,7 @@ test('a broker with a full disk loses no acknowledged record, and continues when
       }
       for (let i = 0; i < 10; i++) await write()
       small.fill()
-      // A broker exits if the disk of its only folder fails.
+      // A broker exits if the disk of its only log directory fails.
       await assert.rejects(
         async () => {
           for (let i = 0; i < 100; i++) await write()

@@ -1,4 +1,7 @@
-/** A feed on a real Kafka broker: the contract of every feed, and faults that only Kafka has. */
+/**
+ * A feed on a real Kafka broker: the contract that every feed must meet, and faults that are specific to
+ * Kafka.
+ */
 import assert from 'node:assert/strict'
 import { after, before, suite, test } from 'node:test'
 import { queryObjects } from 'node:v8'
@@ -44,7 +47,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     return { log, again: () => open(topic, false), end: () => log.close() }
   })
 
-  test('a tail does not keep the records that it has given', async () => {
+  test('tail does not retain the records that it has yielded', async () => {
     const log = await open(newTopic())
     const tail = log.tail(0, new AbortController().signal)[Symbol.asyncIterator]()
     const arraysAfter = async (records: number): Promise<number> => {
@@ -74,7 +77,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     await log.close()
   })
 
-  test('a topic with unsuitable settings is refused, and the error names the command that corrects them', async () => {
+  test('a topic with unsuitable settings is rejected, and the error includes the command that fixes them', async () => {
     const topic = newTopic()
     const asked = client()
     await asked.create(topic, 1, { 'cleanup.policy': 'compact', 'retention.ms': '1000' })
@@ -91,7 +94,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     })
   })
 
-  test('a topic with retention is refused without --kafka-allow-retention', async () => {
+  test('a topic with retention is rejected without --kafka-allow-retention', async () => {
     const topic = newTopic()
     const asked = client()
     const others = { 'max.message.bytes': '8388608', 'message.timestamp.type': 'LogAppendTime' }
@@ -140,7 +143,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     await again.close()
   })
 
-  test('deleted positions differ from future ones, and foreign records are detected', async () => {
+  test('deleted positions are distinguished from future ones, and foreign records are detected', async () => {
     const topic = newTopic()
     const log = await open(topic)
     await log.append([utf8('a'), utf8('b'), utf8('c')])
@@ -160,7 +163,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     await log.close()
   })
 
-  test('SIGKILL and SIGSTOP of the broker lose, repeat or reorder no acknowledged record, and readers continue', async () => {
+  test('no acknowledged record is lost, duplicated or reordered when the broker is killed or paused, and readers resume', async () => {
     const topic = newTopic()
     let log = await open(topic)
     const acknowledged: string[] = []
@@ -204,7 +207,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     await log.close()
   })
 
-  test('without a broker, opening fails at once with a clear error', async () => {
+  test('opening a feed without a broker fails immediately with a clear error', async () => {
     const away = openKafkaRecordLog({
       ...OPEN,
       brokers: ['127.0.0.1:9'],

@@ -101,7 +101,7 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
       await log.close()
     })
 
-  test('each mechanism refuses a wrong password', async () => {
+  test('each SASL mechanism rejects a wrong password', async () => {
     for (const kafkaSasl of ['plain', 'scram-sha-256', 'scram-sha-512'] as const) {
       const [code, message] = await refusal({ kafkaSasl, kafkaPassword: 'sesame' })
       assert.equal(code, 'feed/refused', `${kafkaSasl}: ${message}`)
@@ -109,7 +109,7 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
     }
   })
 
-  test('a broker with an untrusted certificate, or one for another host, is refused', async () => {
+  test('a broker with an untrusted certificate, or one for another host, is rejected', async () => {
     const unknown = await refusal({ kafkaAuthoritiesPath: undefined })
     assert.equal(unknown[0], 'feed/refused', unknown[1])
     assert.match(unknown[1], /--kafka-ca/)
@@ -118,14 +118,14 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
     assert.match(elsewhere[1], /127\.0\.0\.1 is not in the cert/)
   })
 
-  test('using TLS on a plain port, or no TLS on a TLS port, fails within the time limits', async () => {
+  test('using TLS on a plaintext port, or no TLS on a TLS port, fails within the timeouts', async () => {
     const spoken = await refusal({}, 'herd', ports.open)
-    assert.match(spoken[0], /^feed\/(lost|refused)$/, spoken[1])
+    assert.match(spoken[0], /^feed\/(lost|rejected)$/, spoken[1])
     const silent = await refusal({ kafkaTls: false, kafkaAuthoritiesPath: undefined })
-    assert.match(silent[0], /^feed\/(lost|refused)$/, silent[1])
+    assert.match(silent[0], /^feed\/(lost|rejected)$/, silent[1])
   })
 
-  test('commands take the same options', async () => {
+  test('feed commands accept the same TLS and SASL options', async () => {
     const log = await open({}, 'shown')
     await log.close()
     const { code, output } = await DroverProcess.run(

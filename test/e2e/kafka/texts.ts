@@ -1,10 +1,10 @@
-/** Reads the records of a feed as texts. */
+/** Reads the records of a feed as strings, for assertions. */
 import { fromUtf8 } from '#lib/bytes.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 
 const READ_BYTES = 1e9
 
-/** The texts of all records, from the first one to the current end. */
+/** Returns the text of every record, from the first one to the current end. */
 export async function textsOf(log: RecordLog): Promise<string[]> {
   const { next } = await log.bounds()
   const texts: string[] = []

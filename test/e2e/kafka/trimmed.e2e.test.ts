@@ -1,4 +1,4 @@
-/** Killed masters rejoin a topic without its first records, with the help of their checkpoints. */
+/** Killed masters use their checkpoints to rejoin a Kafka topic whose oldest records were deleted. */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -17,7 +17,7 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 60_000
 
-test('a topic without its first records', {
+test('killed masters rejoin a trimmed Kafka topic from their checkpoints', {
   ...needs('kafka', 'anvil'),
   ...FULL_SIZE_ONLY,
   timeout: scaled(400_000),
@@ -37,7 +37,7 @@ test('a topic without its first records', {
     return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1])
   }
   const bothRanked = (): Promise<true> =>
-    waitFor('both masters to have a place', WAIT_MS, async () => {
+    waitFor('both masters to have a rank', WAIT_MS, async () => {
       const ranks = await Promise.all([0, 1].map((place) => metric(place, 'drover_master_rank')))
       return ranks.toSorted((a, b) => a - b).join() === '0,1' ? true : undefined
     })
@@ -57,7 +57,7 @@ test('a topic without its first records', {
     await bothRanked()
     await grows(gateway.url, 3)
     const before = Math.min(...kept) + 1
-    await waitFor('the replica to pass the records that go', WAIT_MS, async () => {
+    await waitFor('the replica to pass the records that will be deleted', WAIT_MS, async () => {
       const [replica] = (await fetchStatus(gateway.url)).replicas
       return (replica?.position ?? -1) >= before || undefined
     })
@@ -69,8 +69,8 @@ test('a topic without its first records', {
     for (const master of masters) await master.start()
     await grows(gateway.url, 5)
     await bothRanked()
-    // A gateway that is behind grows by older blocks too.
-    await waitFor('five blocks of the new lives on the feed', WAIT_MS, async () => {
+    // A lagging gateway could advance on older blocks alone, so check the feed.
+    await waitFor('five blocks from the restarted masters on the feed', WAIT_MS, async () => {
       const { blocks } = await onFeed(cluster, (feedLog) => publishedSince(feedLog, next))
       return blocks.size >= 5 || undefined
     })

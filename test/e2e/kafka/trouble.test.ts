@@ -1,6 +1,6 @@
 /**
- * Faults of a Kafka feed: refused users, the death of the leader among three brokers, a topic that is deleted
- * while in use.
+ * Failures of a Kafka feed: rejected credentials, the death of the leader among three brokers, and a topic
+ * that is deleted while in use.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -69,9 +69,9 @@ test('with three brokers the feed survives a dead or paused leader without losin
     const addresses = brokers.map(({ address }) => address)
     let open: FeedOpener = () =>
       openKafkaRecordLog({ ...OPEN, brokers: addresses, topic: TOPIC, mayCreate: true })
-    // Not created with fewer copies: then the loss of a broker could lose acknowledged records, and the
-    // number of copies is never checked again.
-    await assert.rejects(open(), /cannot be reached: asked to make the topic .*Replication factor/)
+    // The topic is not created with a lower replication factor: losing a broker could then lose acknowledged
+    // records, and the factor is never checked again.
+    await assert.rejects(open(), /cannot be reached: create topic .*Replication factor/)
     await late?.start()
     const opened = (): Promise<RecordLog> => waitFor('the feed', BACK_MS, () => open())
     let log = await opened()
@@ -148,7 +148,7 @@ test('with three brokers the feed survives a dead or paused leader without losin
 })
 
 test(
-  'an open feed fails when its topic is deleted, and a new topic has another identity',
+  'an open feed fails when its topic is deleted, and a recreated topic has a different identity',
   needs('kafka'),
   async () => {
     const { brokers, end } = await makeBrokers(1)

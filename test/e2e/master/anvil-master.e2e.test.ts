@@ -1,6 +1,5 @@
 /**
- * One master follows a real anvil. The tests check the feed after blocks, reorganisations, restarts and all
- * kinds of failures.
+ * One master follows a real anvil. The tests check the feed after new blocks, reorgs, restarts and failures.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -60,7 +59,7 @@ class World implements AsyncDisposable {
       gas: '0x5208',
     })
   }
-  /** Waits until the newest head event names anvil's head. */
+  /** Waits until the newest head event matches anvil's head. */
   async followed(): Promise<void> {
     const head = await this.anvil.block('latest')
     await waitFor(`block ${head.number} is named on the feed`, WAIT_MS, async () => {
@@ -132,7 +131,7 @@ async function stateEqualsAnvil(store: Store, anvil: Anvil): Promise<void> {
 }
 
 test(
-  'the feed starts with the generation, and has each block once, its head event, and beats',
+  'a master publishes the generation first, then each block once, head events and heartbeats',
   skip,
   async () => {
     await using world = await World.open()
@@ -159,7 +158,7 @@ test(
         ({ level, source, senders }) => level === 'receipts' && source === 'execute' && senders === 'claimed',
       ),
     )
-    await waitFor('a serving beat at the head', WAIT_MS, async () =>
+    await waitFor('a serving heartbeat at the head', WAIT_MS, async () =>
       (await bodiesOf(world.log, 'beat')).find(({ phase, head }) => phase === 'serving' && head.number === 5),
     )
     await stateEqualsAnvil(master.store, world.anvil)
@@ -167,7 +166,7 @@ test(
 )
 
 test(
-  'many blocks between two polls are published parents first, with a head event at least every 32 blocks',
+  'a master publishes a burst of blocks parents first, with a head event at least every 32 blocks',
   skip,
   async () => {
     await using world = await World.open()
@@ -185,7 +184,7 @@ test(
   },
 )
 
-test('a reorganisation undoes to the common ancestor and publishes the new branch', skip, async () => {
+test('a master undoes to the common ancestor on a reorg and publishes the new branch', skip, async () => {
   await using world = await World.open()
   const master = world.startMaster()
   for (let i = 1; i <= 6; i++) {
@@ -224,7 +223,7 @@ test('a restarted master catches up and publishes each block once', skip, async 
   assert.deepEqual([...epochs], [1, 2])
 })
 
-test('a lost store is rebuilt from the client, and no block is published twice', skip, async () => {
+test('a master rebuilds a lost store from the client and publishes no block twice', skip, async () => {
   await using world = await World.open()
   const first = world.startMaster()
   await world.anvil.mine(4)
@@ -246,7 +245,7 @@ for (const [what, done] of [
   ['in the middle of', 'some'],
 ] as const)
   test(
-    `an append whose answer was lost ${what} its records were written leaves each block on the feed once`,
+    `a master publishes each block once if an append's response is lost ${what} its records were written`,
     skip,
     async () => {
       await using world = await World.open()
@@ -267,7 +266,7 @@ for (const [what, done] of [
     },
   )
 
-test('a block that was executed but not published is published after the restart', skip, async () => {
+test('a restarted master publishes a block that it had executed but not published', skip, async () => {
   await using world = await World.open()
   let silence = false
   const never = new Promise<readonly number[]>(() => {})
@@ -290,7 +289,7 @@ test('a block that was executed but not published is published after the restart
   await world.eachBlockOnce()
 })
 
-test('the master continues after the client was killed and restarted with its chain', skip, async () => {
+test('a master resumes after its client is killed and restarted with the same chain', skip, async () => {
   await using world = await World.open()
   const master = world.startMaster()
   await world.send()
@@ -298,7 +297,7 @@ test('the master continues after the client was killed and restarted with its ch
   await world.followed()
   const saved = await world.anvil.rpc('anvil_dumpState', true)
   await world.anvil.stop()
-  await waitFor('the master says that it has no client', WAIT_MS, async () =>
+  await waitFor('a heartbeat with the phase syncing', WAIT_MS, async () =>
     (await bodiesOf(world.log, 'beat')).at(-1)?.phase === 'syncing' ? true : undefined,
   )
   await world.anvil.start() // for a moment its head is block 0 again
@@ -309,7 +308,7 @@ test('the master continues after the client was killed and restarted with its ch
   await world.eachBlockOnce()
 })
 
-test("a client that lost its newest blocks does not move the master's head back", skip, async () => {
+test('a master does not rewind when its client loses its newest blocks', skip, async () => {
   await using world = await World.open()
   const master = world.startMaster()
   await world.anvil.mine(2)
@@ -325,7 +324,7 @@ test("a client that lost its newest blocks does not move the master's head back"
   snapshot.release()
 })
 
-test('of two masters with the same id, the older one ends with a clear error', skip, async () => {
+test('the older of two masters with the same id exits with master/duplicate-id', skip, async () => {
   await using world = await World.open()
   const first = world.startMaster()
   await world.anvil.mine()
@@ -346,7 +345,7 @@ test('two masters on an empty feed agree on the first generation', skip, async (
   assert.equal(new Set(clusters).size, 1)
 })
 
-test('a client of another chain is refused, and the error names both chains', skip, async () => {
+test('a master rejects a client of another chain and names both chains', skip, async () => {
   await using world = await World.open()
   const other = JSON.stringify(devGenesis(1_600_000_000))
   const master = world.startMaster({ genesisText: other })
@@ -360,13 +359,13 @@ async function refusedAfter(world: World, master: RunningMaster): Promise<void> 
   await waitFor('the refusal is counted', WAIT_MS, () =>
     /blocks_rejected_total 1$/m.test(master.metrics) ? true : undefined,
   )
-  await waitFor('the beat says so', WAIT_MS, async () =>
+  await waitFor('a heartbeat with the phase syncing', WAIT_MS, async () =>
     (await bodiesOf(world.log, 'beat')).at(-1)?.phase === 'syncing' ? true : undefined,
   )
   assert.equal((await wholeCounts(world.log)).size, 1)
 }
 
-test('a block that breaks the rules is not published', skip, async () => {
+test('a master does not publish an invalid block', skip, async () => {
   await using world = await World.open('--disable-code-size-limit')
   const master = world.startMaster()
   await world.anvil.mine()
@@ -377,7 +376,7 @@ test('a block that breaks the rules is not published', skip, async () => {
   await refusedAfter(world, master)
 })
 
-test('a block is published though anvil has changed the state before it without a block', skip, async () => {
+test('a master publishes a block even if anvil changed its parent state without a block', skip, async () => {
   await using world = await World.open()
   const master = world.startMaster()
   await world.anvil.mine()

@@ -1,6 +1,6 @@
 /**
- * The part of a master that talks to its client, on a real anvil: identification, blocks by hash, and walks
- * over branches. The executor accepts every block.
+ * Tests a master's client layer against a real anvil: chain identification, fetching blocks by hash, and the
+ * chain walker. The executor is a fake that does not verify blocks.
  */
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'
@@ -35,7 +35,7 @@ const genesisText = JSON.stringify(devGenesis(1_700_000_000))
 writeFileSync(genesisFile, genesisText)
 after(() => rmSync(dir, { recursive: true, force: true }))
 
-/** A fake executor that only stores hashes. It refuses one given block number. */
+/** Creates a fake executor that only stores hashes, and rejects the block with the given number. */
 function believingExecutor(base: BlockRef, refusedNumber = -1): { door: ExecutorDoor; hashes: string[] } {
   const hashes: string[] = [base.hash]
   const answers: Record<string, (ask: never) => unknown> = {
@@ -116,7 +116,7 @@ async function walkOn(client: ExecutionClient, refusedNumber?: number) {
 }
 
 for (const scheme of ['http', 'webSocket'] as const)
-  test(`blocks of anvil over ${scheme} match their headers`, skip, () =>
+  test(`fetchBlock over ${scheme} returns blocks that match their headers`, skip, () =>
     withClient(
       (anvil) => anvil[scheme],
       async (anvil, client) => {
@@ -134,7 +134,7 @@ for (const scheme of ['http', 'webSocket'] as const)
     ),
   )
 
-test('one new head may bring many blocks, and a long gap is fetched in windows', skip, () =>
+test('ChainWalker executes many blocks for one head, and catches up from far behind in windows', skip, () =>
   withClient(
     (anvil) => anvil.webSocket,
     async (anvil, client) => {
@@ -151,7 +151,7 @@ test('one new head may bring many blocks, and a long gap is fetched in windows',
   ),
 )
 
-test('another branch is followed by parent hashes down to the common ancestor', skip, () =>
+test('ChainWalker follows a reorg by parent hashes to the common ancestor', skip, () =>
   withClient(
     (anvil) => anvil.webSocket,
     async (anvil, client) => {
@@ -168,7 +168,7 @@ test('another branch is followed by parent hashes down to the common ancestor', 
   ),
 )
 
-test('an older head of the same branch is reported, but changes no block', skip, () =>
+test('ChainWalker reports an older head of the same branch without undoing blocks', skip, () =>
   withClient(
     (anvil) => anvil.webSocket,
     async (anvil, client) => {
@@ -185,22 +185,25 @@ test('an older head of the same branch is reported, but changes no block', skip,
   ),
 )
 
-test('a refused block stops the walk at its parent, and the next head does not retry it', skip, () =>
-  withClient(
-    (anvil) => anvil.webSocket,
-    async (anvil, client) => {
-      await anvil.mine(5)
-      const { walk, frames, toLatest } = await walkOn(client, 4)
-      assert.equal(await toLatest(), 'refused')
-      assert.equal(walk.head().number, 3)
-      await anvil.mine(1)
-      assert.equal(await toLatest(), 'refused')
-      assert.deepEqual(frames, [1, 2, 3])
-    },
-  ),
+test(
+  'ChainWalker stops at the parent of a rejected block and does not retry it for the next head',
+  skip,
+  () =>
+    withClient(
+      (anvil) => anvil.webSocket,
+      async (anvil, client) => {
+        await anvil.mine(5)
+        const { walk, frames, toLatest } = await walkOn(client, 4)
+        assert.equal(await toLatest(), 'refused')
+        assert.equal(walk.head().number, 3)
+        await anvil.mine(1)
+        assert.equal(await toLatest(), 'refused')
+        assert.deepEqual(frames, [1, 2, 3])
+      },
+    ),
 )
 
-test('a client of another chain is refused, and the error names both chains', skip, () =>
+test('identify rejects a client of another chain and names both chains', skip, () =>
   withClient(
     (anvil) => anvil.webSocket,
     async (_anvil, client) => {

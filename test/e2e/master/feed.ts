@@ -1,4 +1,4 @@
-/** Reads a feed for tests: decodes all records and joins the parts of frames. */
+/** Test helpers that read a feed: they decode its records and reassemble its frames. */
 import type { Frame } from '#chain/block/frame.ts'
 import { concatBytes, toHex } from '#lib/bytes.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -26,7 +26,7 @@ export async function bodiesOf<K extends RecordBody['kind']>(log: RecordLog, kin
   return bodies.filter((body): body is Body<K> => body.kind === kind)
 }
 
-/** Number of complete frames of each block on the feed. */
+/** Counts the complete frames of each block on the feed. */
 export async function wholeCounts(log: RecordLog): Promise<Map<string, number>> {
   const counts = new Map<string, number>()
   for (const part of await bodiesOf(log, 'framePart')) {
@@ -35,7 +35,7 @@ export async function wholeCounts(log: RecordLog): Promise<Map<string, number>> 
   return counts
 }
 
-/** All frames, in order of completion. */
+/** Returns all frames, in order of completion. */
 export async function framesOf(log: RecordLog, compress: Compress): Promise<Frame[]> {
   const frames: Frame[] = []
   let parts: FramePart[] = []

@@ -1,4 +1,6 @@
-/** A master with a real anvil that only offers plain HTTP, like many hosted or restricted clients. */
+/**
+ * Tests a master against a real anvil that offers only plain HTTP, like many hosted or restricted clients.
+ */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -39,7 +41,7 @@ async function plainHttpBefore(target: string): Promise<{ server: Server; url: s
 }
 
 test(
-  'a client without WebSocket is polled, through blocks, a reorganisation and an outage',
+  'a master polls an HTTP-only client through new blocks, a reorg and an outage',
   needs('anvil'),
   async () => {
     const dir = mkdtempSync(join(tmpdir(), 'drover-http-'))
@@ -57,7 +59,7 @@ test(
       )
     }
     const beatSays = (wanted: string): Promise<true> =>
-      waitFor(`a beat says ${wanted}`, WAIT_MS, async () =>
+      waitFor(`a heartbeat with the phase ${wanted}`, WAIT_MS, async () =>
         (await bodiesOf(log, 'beat')).at(-1)?.phase === wanted ? true : undefined,
       )
     try {

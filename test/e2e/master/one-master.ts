@@ -34,7 +34,7 @@ export interface RunningMaster {
   readonly follower: Follower
   readonly store: Store
   readonly metrics: string
-  /** Settles when the master ends by itself; rejects with the reason. */
+  /** Settles when the master exits on its own, and rejects with the reason. */
   readonly ended: Promise<void>
   stop(): Promise<void>
 }
@@ -48,7 +48,7 @@ export function startMaster(options: {
   readonly log?: Logger
   readonly clock?: Clock
   readonly more?: Partial<FollowerOptions>
-  /** The client's authenticated port. */
+  /** The client's Engine API endpoint. */
   readonly engine?: { readonly url: string; readonly secret: Uint8Array }
 }): RunningMaster {
   const clock = options.clock ?? createClock()
@@ -93,7 +93,7 @@ export function startMaster(options: {
   }
 }
 
-/** Both halves in this thread, with a store of its own. */
+/** Creates the follower and the executor in this thread, with their own store. */
 function createMaster(
   options: FollowerOptions,
   parts: Omit<FollowerCollaborators, 'executor' | 'source'> & ExecutorCollaborators,

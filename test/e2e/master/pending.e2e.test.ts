@@ -1,4 +1,6 @@
-/** What a master hears of the pending transactions of real execution clients, over each way that they may offer. */
+/**
+ * Tests the pending transaction listener against real execution clients, over each transport that they offer.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { socketsByAddress } from '#cli/shared/client-address.ts'
@@ -45,7 +47,7 @@ async function listenTo(url: string, webSocket = socketsByAddress()) {
 }
 
 test(
-  'anvil announces each transaction once, over WebSocket and over plain HTTP',
+  'the pending listener receives each anvil transaction once, over WebSocket and over plain HTTP',
   needs('anvil'),
   async () => {
     const anvil = await Anvil.plain('--no-mining')
@@ -56,7 +58,7 @@ test(
         await using listener = await listenTo(anvil.http, webSocket)
         const hashes = [await send(), await send(), await send()]
         await waitFor(
-          'all are heard',
+          'all transactions to be received',
           WAIT_MS,
           async () => listener.heard.includes(hashes[2] ?? '') || undefined,
         )
@@ -68,7 +70,7 @@ test(
   },
 )
 
-test('geth announces a transaction of a removed block again', {
+test('the pending listener receives a transaction again when geth reorgs its block out', {
   ...needs('geth'),
   timeout: scaled(400_000),
 }, async () => {
@@ -84,7 +86,8 @@ test('geth announces a transaction of a removed block again', {
     await using listener = await listenTo(node.webSocket)
     const hash = await send()
     const times = (): number => listener.heard.filter((one) => one === hash).length
-    // geth's pool works in the background: it offers a transaction late, and may skip a head that is left soon.
+    // geth's pool updates in the background: it announces a transaction late, and may skip a short-lived
+    // head.
     await waitFor('it is announced', WAIT_MS, () => times() > 0 || undefined)
     const { parentHash } = await net.produce({ txs: 'pool' })
     await waitFor('it has left the pool', WAIT_MS, async () => {

@@ -1,6 +1,6 @@
 /**
- * Two masters with one real anvil and one feed. The tests check which master publishes each block. Time only
- * moves when a test advances it, so a grace never ends by accident.
+ * Two masters share one real anvil and one feed, and the tests check which of them publishes each block. Time
+ * advances only when a test advances it, so a grace period never expires by accident.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -78,7 +78,7 @@ class Pair implements AsyncDisposable {
       ),
     )
   }
-  /** The published blocks as `number by producer`, in the order of the feed. */
+  /** Returns the published blocks as `number by producer`, in feed order. */
   async published(): Promise<string[]> {
     return (await recordsOf(this.log)).flatMap(({ producer, body }) =>
       body.kind === 'framePart' && body.index === body.count - 1
@@ -120,19 +120,23 @@ test(
   },
 )
 
-test('if the leader is stuck, the other master waits one grace, then publishes and leads', skip, async () => {
-  await using pair = await Pair.open()
-  pair.mute.add('m1')
-  await pair.mine()
-  await waitFor('m2 leaves block 2 to the leader', WAIT_MS, () =>
-    /frames_deferred_total 1$/m.test(pair.masters.get('m2')?.metrics ?? '') ? true : undefined,
-  )
-  assert.deepEqual(await pair.published(), ['1 by m1'])
-  await pair.clock.advance(GRACE_MS_MIN)
-  await pair.names('m2')
-  await pair.mine('m2')
-  assert.deepEqual(await pair.published(), ['1 by m1', '2 by m2', '3 by m2'])
-})
+test(
+  'the other master publishes and becomes leader after one grace period if the leader is stuck',
+  skip,
+  async () => {
+    await using pair = await Pair.open()
+    pair.mute.add('m1')
+    await pair.mine()
+    await waitFor('m2 leaves block 2 to the leader', WAIT_MS, () =>
+      /frames_deferred_total 1$/m.test(pair.masters.get('m2')?.metrics ?? '') ? true : undefined,
+    )
+    assert.deepEqual(await pair.published(), ['1 by m1'])
+    await pair.clock.advance(GRACE_MS_MIN)
+    await pair.names('m2')
+    await pair.mine('m2')
+    assert.deepEqual(await pair.published(), ['1 by m1', '2 by m2', '3 by m2'])
+  },
+)
 
 test('a new master catches up from the feed and publishes nothing', skip, async () => {
   await using pair = await Pair.open()

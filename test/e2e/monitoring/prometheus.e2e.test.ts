@@ -1,4 +1,7 @@
-/** A real Prometheus with the rules and scrape jobs of deploy/ watches a small cluster, and raises the alarm when its client stops. */
+/**
+ * A real Prometheus with the rules and scrape jobs from deploy/ monitors a small cluster, and fires an alert
+ * when the execution client stops.
+ */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -16,7 +19,7 @@ import { parseYaml, renderYaml } from '#tools/yaml.ts'
 
 const deploy = join(import.meta.dirname, '..', '..', '..', 'deploy', 'prometheus')
 const SCRAPED_MS = 60_000
-/** The rule wants it to be so for 30 s. At the usual size the test shortens that. */
+/** The rule requires the condition to hold for 30 s. Except at full size, the test shortens that. */
 const FIRES_MS = 120_000
 
 const EVERY_SECOND = { scrape_interval: '1s', evaluation_interval: '1s' }
@@ -33,7 +36,7 @@ interface Config {
   }[]
 }
 
-/** `r1  http://127.0.0.1:1234` in what `drover dev` prints. */
+/** Parses lines like `r1  http://127.0.0.1:1234` from the output of `drover dev`. */
 function addressesIn(log: string): Record<string, readonly string[]> {
   const all = [...log.matchAll(/^ {2}(gateway|[rm]\d) +http:\/\/(\S+)/gm)]
   const of = (start: string): string[] =>
@@ -41,7 +44,7 @@ function addressesIn(log: string): Record<string, readonly string[]> {
   return { 'drover-gateway': of('gateway'), 'drover-replica': of('r'), 'drover-master': of('m') }
 }
 
-/** The configuration of deploy/ with the cluster's own addresses. */
+/** Writes the configuration from deploy/ with this cluster's addresses. */
 function writeConfig(dir: string, addresses: Record<string, readonly string[]>): string {
   const config = parseYaml(readFileSync(join(deploy, 'prometheus.yml'), 'utf8')) as Config
   for (const { job_name, static_configs } of config.scrape_configs) {
@@ -85,7 +88,7 @@ async function startPrometheus(dir: string, config: string) {
   }
 }
 
-test('Prometheus is quiet while all is well, and says that the execution client is gone when it is', {
+test('Prometheus fires no alert for a healthy cluster, and fires one when the execution client is down', {
   ...needs('anvil', 'prometheus'),
   timeout: scaled(400_000),
 }, async () => {
@@ -110,8 +113,8 @@ test('Prometheus is quiet while all is well, and says that the execution client 
         ({ state, labels }) => state === 'firing' && labels['alertname'] === 'DroverClientDown',
       ),
     )
-    assert.equal(annotations['summary'], 'The execution client is gone')
-    assert.match(annotations['description'] ?? '', /^Users can read up to block \d+\. No new block comes/)
+    assert.equal(annotations['summary'], 'Execution client is down')
+    assert.match(annotations['description'] ?? '', /^Reads are served at block \d+\. No new blocks arrive/)
   } finally {
     await prometheus?.stop()
     await dev.stop()

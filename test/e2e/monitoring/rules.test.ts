@@ -1,4 +1,7 @@
-/** The files in deploy/ for Prometheus and Grafana, judged by Prometheus' own tool: what fires, and that nothing does when all is well. */
+/**
+ * Checks the Prometheus and Grafana files in deploy/ with promtool: which alerts fire in each situation, and
+ * that none fires for a healthy cluster.
+ */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -11,7 +14,10 @@ import { expressionsOf, type Panel } from '#tools/monitoring/grafana.ts'
 
 const deploy = join(import.meta.dirname, '..', '..', '..', 'deploy')
 
-/** Series → values in Prometheus' short form, a sample each 5 s: one gateway, two masters, three replicas, blocks of 5 s. */
+/**
+ * The series of a healthy cluster, with values in promtool's expanding notation and one sample every 5 s. It
+ * has one gateway, two masters, three replicas and 5 s blocks.
+ */
 const WELL: Readonly<Record<string, string>> = {
   ...gauge('up{job="drover-gateway",instance="g"', '1'),
   ...gauge('drover_gateway_head_block{instance="g"', '1000+1x200'),
@@ -42,7 +48,7 @@ function each(ids: readonly string[], of: (id: string) => Record<string, string>
   return Object.assign({}, ...ids.map(of)) as Record<string, string>
 }
 
-/** Every series whose name holds `part`, with other values. */
+/** Returns a change that replaces the values of every series whose name contains `part`. */
 function but(part: string, values: string): (series: Record<string, string>) => Record<string, string> {
   return (series) => {
     const found = Object.keys(series).filter((name) => name.includes(part))
@@ -56,27 +62,27 @@ const stands = but('drover_gateway_head_block', '1000')
 const clientStands = but('drover_master_client_head_block', '1000')
 const mastersSilent = but('drover_master_', '_')
 
-/** What has happened, and the alerts that fire after ten minutes. */
+/** Each situation, and the alerts that fire after ten minutes. */
 const CASES: readonly (readonly [what: string, changes: readonly Change[], firing: string])[] = [
-  ['all is well', [], ''],
-  ['the gateway is gone', [but('job="drover-gateway"', '0')], 'GatewayDown'],
-  ['a replica is gone', [but('job="drover-replica",instance="r2"', '0')], 'ReplicaDown'],
+  ['the cluster is healthy', [], ''],
+  ['the gateway is down', [but('job="drover-gateway"', '0')], 'GatewayDown'],
+  ['a replica is down', [but('job="drover-replica",instance="r2"', '0')], 'ReplicaDown'],
   [
     'one replica is left',
     [but('job="drover-replica",instance="r2"', '0'), but('routable', '1')],
     'SingleReplicaLeft ReplicaDown',
   ],
-  ['no replica can answer', [but('routable', '0'), stands], 'NoRoutableReplicas ServedHeadBehind'],
-  ['one master is gone', [but('job="drover-master",instance="m2"', '0')], 'MasterDown'],
-  ['all masters are gone', [but('job="drover-master"', '0'), mastersSilent, stands], 'AllMastersDown'],
+  ['no replica is routable', [but('routable', '0'), stands], 'NoRoutableReplicas ServedHeadBehind'],
+  ['one master is down', [but('job="drover-master",instance="m2"', '0')], 'MasterDown'],
+  ['all masters are down', [but('job="drover-master"', '0'), mastersSilent, stands], 'AllMastersDown'],
   [
-    'the client of all masters is gone',
+    'the execution client of all masters is down',
     [but('client-away', '1'), but('chain/stalled', '1'), stands, clientStands],
     'ClientDown MasterClientAway',
   ],
-  ['the chain stands still', [but('chain/stalled', '1'), stands, clientStands], 'ChainStalled'],
+  ['the chain is stalled', [but('chain/stalled', '1'), stands, clientStands], 'ChainStalled'],
   [
-    'the masters refuse a block',
+    'the masters reject a block',
     [but('drover_master_head_block', '1000'), but('frames_published', '5'), stands],
     'MastersStalled ServedHeadBehind',
   ],
@@ -118,24 +124,28 @@ function promtool(files: Readonly<Record<string, unknown>>, ...args: readonly st
 
 const skip = needs('prometheus')
 
-test('Prometheus takes the rules, the scrapes and every expression of the board', skip, () => {
-  promtool({}, 'check', 'config', join(deploy, 'prometheus', 'prometheus.yml'))
-  const { panels } = JSON.parse(readFileSync(join(deploy, 'grafana', 'drover.json'), 'utf8')) as {
-    readonly panels: readonly Panel[]
-  }
-  const rules = expressionsOf(panels).map((expr, i) => ({
-    ...{ record: `panel:${i}`, expr: expr.replaceAll('$__rate_interval', '1m') },
-  }))
-  assert.ok(rules.length > 90)
-  promtool({ 'board.yml': { groups: [{ name: 'board', rules }] } }, 'check', 'rules', 'board.yml')
-})
+test(
+  'promtool accepts the rules, the scrape configuration and every expression of the Grafana dashboard',
+  skip,
+  () => {
+    promtool({}, 'check', 'config', join(deploy, 'prometheus', 'prometheus.yml'))
+    const { panels } = JSON.parse(readFileSync(join(deploy, 'grafana', 'drover.json'), 'utf8')) as {
+      readonly panels: readonly Panel[]
+    }
+    const rules = expressionsOf(panels).map((expr, i) => ({
+      ...{ record: `panel:${i}`, expr: expr.replaceAll('$__rate_interval', '1m') },
+    }))
+    assert.ok(rules.length > 90)
+    promtool({ 'board.yml': { groups: [{ name: 'board', rules }] } }, 'check', 'rules', 'board.yml')
+  },
+)
 
 const changed = (changes: readonly Change[]): readonly object[] =>
   Object.entries(changes.reduce((all, change) => change(all), { ...WELL })).map(([series, values]) => ({
     ...{ series, values },
   }))
 
-/** Ten minutes of a cluster. */
+/** Evaluates the rules over ten minutes of a cluster's series. */
 function judge(changes: readonly Change[], wanted: object): void {
   const rule_files = [join(deploy, 'prometheus', 'drover.rules.yml')]
   const tests = [{ interval: '5s', input_series: changed(changes), ...wanted }]
@@ -150,7 +160,7 @@ for (const [what, changes, firing] of CASES)
     judge(changes, { promql_expr_test: [{ expr, eval_time: '10m', exp_samples }] })
   })
 
-test('an alert says what the page of the dashboard says', skip, () => {
+test('an alert has the same text as the verdict on the dashboard', skip, () => {
   const { title, effect, advice } = CHAIN_STILL
   const alert = {
     exp_labels: { severity: 'critical', cluster: 'c' },

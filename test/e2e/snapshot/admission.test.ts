@@ -1,4 +1,4 @@
-/** Replicas that fetch chunks from peers, on a virtual clock. */
+/** Download slots for replicas that fetch chunks from peers, on a virtual clock. */
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import test from 'node:test'
@@ -30,7 +30,7 @@ async function stage() {
   return { clock, long, short, giver, peer, over, full }
 }
 
-test('a replica waits while others fetch, and gets the slot of one that has stopped', async () => {
+test('a replica waits while all download slots are in use, and gets the slot of one that has stopped', async () => {
   const { clock, long, peer, over, full } = await stage()
   let isDone = false
   void over(peer(full, 'late'))
@@ -45,7 +45,7 @@ test('a replica waits while others fetch, and gets the slot of one that has stop
   assert.equal(isDone, true)
 })
 
-test('a replica goes past a busy peer, and calls an absent one only once', async () => {
+test('a replica skips a busy peer, and dials an unreachable one only once', async () => {
   const { long, giver, peer, over, full } = await stage()
   let calls = 0
   const absent = peer(() => Promise.reject(new Fault('net/timeout', `call ${++calls}`)), 'late')
@@ -54,7 +54,7 @@ test('a replica goes past a busy peer, and calls an absent one only once', async
   assert.equal(calls, 1)
 })
 
-test('a short chunk, a command and a caller of the release before need no slot', async () => {
+test('a short chunk, a command and a caller from the previous release need no download slot', async () => {
   const { long, short, peer, over, full } = await stage()
   assert.equal((await over(peer(full, 'late')).get(short)).length, 1)
   assert.equal((await over(peer(full)).get(long)).length, long.bytes)

@@ -1,4 +1,7 @@
-/** The life of snapshots beside a living geth. Most new replicas get no master, so their answers come from chunks. */
+/**
+ * The snapshot lifecycle in a cluster attached to a running geth. Most new replicas get no master, so they
+ * must serve state from chunks.
+ */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -26,7 +29,7 @@ import { askingState } from '#link/codec/state-sync.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { drover, flipLastByte, untilLogged, WAIT_MS } from './commands.ts'
 
-test('snapshots beside a living geth', { ...needs('geth'), timeout: scaled(600_000) }, async (t) => {
+test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: scaled(600_000) }, async (t) => {
   const rig = await startLivingRig({
     accounts: 500,
     slots: 1_500,
@@ -94,7 +97,7 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: scaled(600_0
   await create('r1')
   await r1.process.stop()
 
-  await t.test("the master's beats name the feed's living base", async () => {
+  await t.test("the master's heartbeats report the feed's start block", async () => {
     const feed = await feedOpener(pool.feed, NO_SECURITY, { chainId: 0, mayCreate: false })()
     const { next } = await feed.bounds()
     const bases = new Set<number | undefined>()
@@ -109,7 +112,7 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: scaled(600_0
     await feed.close()
     assert.deepEqual([...bases], [first])
   })
-  await t.test('the feed is trimmed only after a snapshot was restored', async () => {
+  await t.test('the feed is trimmed only after a snapshot has been restored', async () => {
     const retain = [
       'snapshot',
       'retain',
@@ -126,14 +129,14 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: scaled(600_0
     flipLastByte(baseChunk('snapshots'))
     assert.match(await drover(...retain), /^([1-9]\d*) records are dropped; the feed begins at \1,/m)
   })
-  await t.test('a new master and a new replica begin on the trimmed feed', async () => {
+  await t.test('a new master and a new replica start on the trimmed feed', async () => {
     await pool.master.process.kill('SIGKILL')
     rmSync(pool.master.dataPath, { recursive: true })
     added.push(new DroverProcess(...pool.master.process.args, '--snapshots', path('snapshots')))
     await Promise.all([added.at(-1)?.start(), r2.process.start(), rig.network.block()])
     await assertAsTwin(r2.url, rig)
   })
-  await t.test('so does a replica that holds a part', async () => {
+  await t.test('a replica that holds one part starts on the trimmed feed', async () => {
     for (const [part, methods] of [
       ['state', /Balance|Storage|Code/],
       ['index', /Block|Logs/],
@@ -145,7 +148,7 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: scaled(600_0
     }
   })
   await t.test(
-    'the replica folds its top into a snapshot of itself, across a kill, and so does one with a copy',
+    'a replica rebases onto its own snapshot across a kill, and so does one with synced state',
     async () => {
       const copier = await replica('r1', '--snapshots', path('snapshots'), '--rebase-interval', '1s')
       await Promise.all([
@@ -161,7 +164,7 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: scaled(600_0
     },
   )
   await t.test(
-    'it executes a block for a master whose client has forgotten the state',
+    'a replica executes a block for a master whose client has pruned the state',
     async ({ signal }) => {
       const parts = { transport: transportFor(NO_SECURITY), clock: createClock(), random: createRandom() }
       const ask = askingState(
@@ -183,49 +186,55 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: scaled(600_0
       assert.ok(rows.length > 0)
     },
   )
-  await t.test('a replica with one address finds a snapshot, and then gives it to the next one', async () => {
-    const contact = ['--join', pool.linkOf('overlay')]
-    const seed = await pool.replica('seed', '--snapshots', path('snapshots'), '--compute-threads', '0')
-    let giver = { name: 'seed', process: seed.process }
-    for (const name of ['found', 'next']) {
-      const offered = new RegExp(`^snapshots +${giver.name} \\(block \\d+, generation 1\\)$`, 'm')
-      await waitFor(
-        'the offer',
-        WAIT_MS,
-        async () => offered.exec(await drover('status', '--members', ...contact)) ?? undefined,
-      )
-      const { process, url } = await pool.replica(name, '--compute-threads', '0')
-      await untilLogged(process, 'has all chunks')
+  await t.test(
+    'a replica with one join address finds a snapshot and then serves it to the next replica',
+    async () => {
+      const contact = ['--join', pool.linkOf('overlay')]
+      const seed = await pool.replica('seed', '--snapshots', path('snapshots'), '--compute-threads', '0')
+      let giver = { name: 'seed', process: seed.process }
+      for (const name of ['found', 'next']) {
+        const offered = new RegExp(`^snapshots +${giver.name} \\(block \\d+, generation 1\\)$`, 'm')
+        await waitFor(
+          'the offer',
+          WAIT_MS,
+          async () => offered.exec(await drover('status', '--members', ...contact)) ?? undefined,
+        )
+        const { process, url } = await pool.replica(name, '--compute-threads', '0')
+        await untilLogged(process, 'downloaded all chunks')
+        await giver.process.stop()
+        await assertAsTwin(url, rig)
+        giver = { name, process }
+      }
       await giver.process.stop()
-      await assertAsTwin(url, rig)
-      giver = { name, process }
-    }
-    await giver.process.stop()
-  })
-  await t.test('a replica begins at a peer, and recovers from a power loss and a damaged chunk', async () => {
-    await r3.process.start()
-    await untilLogged(r3.process, 'has all chunks')
-    await r3.process.kill('SIGKILL')
-    writeFileSync(path('r3', 'store', 'writing-since-boot'), 'another boot')
-    flipLastByte(baseChunk('r3/snapshot'))
-    await r3.process.start()
-    await assertAsTwin(r3.url, rig)
-    await untilLogged(r3.process, 'a damaged chunk was fetched again')
-    await r3.process.stop()
-    assert.match(await drover('check', '--datadir', path('r3')), /have the state root of the header/)
-  })
+    },
+  )
+  await t.test(
+    'a replica restores from a peer, and recovers from a power loss and a damaged chunk',
+    async () => {
+      await r3.process.start()
+      await untilLogged(r3.process, 'downloaded all chunks')
+      await r3.process.kill('SIGKILL')
+      writeFileSync(path('r3', 'store', 'writing-since-boot'), 'another boot')
+      flipLastByte(baseChunk('r3/snapshot'))
+      await r3.process.start()
+      await assertAsTwin(r3.url, rig)
+      await untilLogged(r3.process, 'replaced a damaged chunk')
+      await r3.process.stop()
+      assert.match(await drover('check', '--datadir', path('r3')), /have the state root of the header/)
+    },
+  )
 })
 
 async function untilFolded(dataPath: string, id: string | undefined): Promise<void> {
   const kv = openLmdb({ path: join(dataPath, 'store'), mode: 'reader', durable: false })
-  await waitFor(`the fold of ${dataPath}`, WAIT_MS, () => {
+  await waitFor(`the rebase of ${dataPath}`, WAIT_MS, () => {
     const mark = reading(kv, readBaseMark)
     return (mark?.id === id && mark?.next.length === 0) || undefined
   })
   await kv.close()
 }
 
-/** A refusal is asked again, and any answer must be right. */
+/** Compares responses with the reference node. A rejected request is retried, but every result must match. */
 async function assertAsTwin(url: string, { world, twin, network }: LivingRig, methods = /./): Promise<void> {
   const at = network.chain.at(-1)?.hash
   const calls = [

@@ -1,6 +1,7 @@
 /**
- * A store on snapshots and a flat store get the same random blocks, reorganisations, merges and prunes. Between these the
- * first one takes snapshots, folds and sweeps. Few keys with few values often return to an earlier value.
+ * Differential random walk: a snapshot-based store and a flat store get the same blocks, reorgs, merges and
+ * prunes. In between, the first one takes snapshots, rebases and sweeps. There are few keys and values, so
+ * keys often return to an earlier value.
  */
 import assert from 'node:assert/strict'
 import { type Frame, refOf } from '#chain/block/frame.ts'
@@ -26,7 +27,10 @@ const ADDRESSES = [1, 2, 3, 4].map((n) => makeAddress(n))
 const WORDS = [0n, 1n, 2n].map((n) => bigintTo(n, 32))
 const codeHash = fromHex(EMPTY_CODE_HASH)
 
-/** @throws where the two stores differ */
+/**
+ * Runs `operations` random steps and returns how often each kind ran.
+ * @throws if the two stores differ
+ */
 export async function walkBaseAndTop(seed: number, operations: number): Promise<Walk['counts']> {
   const prng = createPrng(seed)
   const walk = new Walk(prng)

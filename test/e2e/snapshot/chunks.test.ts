@@ -9,7 +9,7 @@ import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { walkBaseAndTop } from './base-and-top.ts'
 import { memoryRepository } from './memory-objects.ts'
 
-/** Keys of all three lengths, with long common prefixes. */
+/** Generates rows with keys of all three lengths and long common prefixes. */
 function randomRows(prng: Prng, count: number): Row[] {
   const rows = new Map<string, Row>()
   while (rows.size < count) {
@@ -23,7 +23,7 @@ function randomRows(prng: Prng, count: number): Row[] {
   return [...rows.values()].sort((a, b) => compareBytes(a.key, b.key))
 }
 
-test('layers give the state that was written last, by key and as a stream, and stay below half the base', async () => {
+test('layers return the last written state, by key and as a stream, and stay below half the size of the base', async () => {
   const prng = createPrng(1)
   const { repository, chunks } = memoryRepository(300_000)
   let rows = randomRows(prng, 5_000)
@@ -42,7 +42,7 @@ test('layers give the state that was written last, by key and as a stream, and s
   assert.deepEqual(depths, [1, 2, 3, 4, 4, 2, 1])
 })
 
-test('any changed byte of a chunk or manifest fails its hash, and a read in place is then missing, never wrong', async () => {
+test('any changed byte of a chunk or manifest fails its hash check, and a lookup then misses instead of returning wrong data', async () => {
   const { repository, chunks, all, wanted } = memoryRepository(2_300)
   const rows = randomRows(createPrng(2), 28)
   const { id } = await repository.publish('manifests', {
@@ -62,10 +62,10 @@ test('any changed byte of a chunk or manifest fails its hash, and a read in plac
     }
 })
 
-test('a top on snapshots equals a flat store', async () => {
+test('a local layer on top of snapshots equals a flat store', async () => {
   for (let seed = 1; seed <= 6; seed++) {
     const { folds, sweeps } = await walkBaseAndTop(seed, 1_000)
-    assert.ok(folds > 3 && sweeps > 3, `seed ${seed} folds and sweeps`)
+    assert.ok(folds > 3 && sweeps > 3, `seed ${seed} rebases and sweeps`)
   }
 })
 

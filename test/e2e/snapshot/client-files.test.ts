@@ -34,7 +34,7 @@ async function copied(t: TestContext) {
   return { from, to, copy, parts, objects, restore }
 }
 
-test('a copy has no private files and follows no link', async (t) => {
+test('a client backup excludes private files and follows no symlink', async (t) => {
   const { from, copy, parts } = await copied(t)
   assert.deepEqual(
     copy.files.map(({ path }) => path),
@@ -44,7 +44,7 @@ test('a copy has no private files and follows no link', async (t) => {
   await assert.rejects(copyClient(from, parts), { message: /is a link/ })
 })
 
-test('a killed restore keeps its pieces, and the client is started until that has worked once', async (t) => {
+test('a killed restore keeps its downloaded pieces, and starting the client is retried until it succeeds once', async (t) => {
   const { to, copy, parts, objects, restore } = await copied(t)
   await assert.rejects(restore({ step: fail }))
   await assert.rejects(copyClient(to, parts), { message: /interrupted/ })
@@ -55,7 +55,7 @@ test('a killed restore keeps its pieces, and the client is started until that ha
   assert.ok(readFileSync(join(to, 'geth/chaindata/1.sst'), 'utf8') === LONG)
 })
 
-test('a restore touches nothing where other files have come since its kill', async (t) => {
+test('a resumed restore changes nothing if other files have appeared since it was killed', async (t) => {
   const { to, restore } = await copied(t)
   await assert.rejects(restore({ step: fail }))
   writeFileSync(join(to, 'geth/chaindata/2.sst'), '')
@@ -64,7 +64,7 @@ test('a restore touches nothing where other files have come since its kill', asy
   assert.deepEqual(pathsIn(to), before)
 })
 
-test('a copy may name no key and nothing outside, and a damaged one gives way to the one before', async (t) => {
+test('a restore rejects a backup that names a key file or an outside path, and falls back from a damaged one', async (t) => {
   const { to, copy, restore } = await copied(t)
   const naming = (path: string): ClientCopy => ({
     ...copy,

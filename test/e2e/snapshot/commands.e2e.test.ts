@@ -1,4 +1,7 @@
-/** The commands and a replica as processes, on a feed of synthetic blocks. They need no execution client. */
+/**
+ * Runs the snapshot commands and a replica as processes, on a feed of synthetic blocks. No execution client
+ * is needed.
+ */
 import assert from 'node:assert/strict'
 import { mkdtempSync, renameSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -37,7 +40,7 @@ function folderFor(t: TestContext) {
   }
   const open = (place: string) =>
     openRepository({ ...NO_SECURITY, snapshots: [place], s3Endpoint: undefined }, t.signal)
-  /** A feed host with the records of this feed. */
+  /** Starts a feed host with the records of this feed. */
   const host = async ({ log, chain }: Feed) => {
     const address = `unix:${path('feed.link')}`
     const own = ['--datadir', path('feed'), '--listen', address, '--segment-size', '64KiB']
@@ -52,7 +55,7 @@ function folderFor(t: TestContext) {
   return { path, process, open, host }
 }
 
-/** A stopped replica `r1` at the genesis, and its feed. */
+/** Sets up a stopped replica `r1` that started at genesis, and its feed. */
 async function stoppedReplica(t: TestContext, blocks: number) {
   const [folder, made] = [folderFor(t), new Feed(createChainBuilder({ stateRoot: fromHex(EMPTY_TRIE_ROOT) }))]
   await made.begin()
@@ -78,7 +81,7 @@ async function metricAt(port: number, series: string): Promise<number> {
   return Number(lines.find((line) => line.startsWith(`${series} `))?.slice(series.length))
 }
 
-test('a schedule shows its newest snapshot and its failed rounds', async (t) => {
+test('a snapshot schedule reports its newest snapshot and its failed rounds', async (t) => {
   const [{ create, process, path }, port, startedMs] = [
     await stoppedReplica(t, 0),
     await freePort(),
@@ -86,13 +89,13 @@ test('a schedule shows its newest snapshot and its failed rounds', async (t) => 
   ]
   process(...create, '--interval', '1s', '--metrics-port', `${port}`)
     .start()
-    .catch(() => {}) // it never says that it is ready
+    .catch(() => {}) // it never reports ready
   const round = (outcome: string) =>
     waitFor(`a round that is ${outcome}`, WAIT_MS, async () =>
       (await metricAt(port, `drover_snapshot_runs_total{outcome="${outcome}"}`)) > 0 ? true : undefined,
     )
   await round('succeeded')
-  renameSync(path('r1/store'), path('gone')) // in one step, because a round may open the store at any time
+  renameSync(path('r1/store'), path('gone')) // atomically, because a round may open the store at any time
   await round('failed')
   assert.equal(await metricAt(port, 'drover_snapshot_latest_block'), 0)
   assert.ok(
@@ -100,7 +103,7 @@ test('a schedule shows its newest snapshot and its failed rounds', async (t) => 
   )
 })
 
-test('a failed create with --keep removes the chunks that no snapshot has, and still fails', async (t) => {
+test('a failed create with --keep deletes unreferenced chunks, and still fails', async (t) => {
   const { path, open } = folderFor(t)
   const repository = await open(path('snapshots'))
   await repository.put(Uint8Array.of(1))
@@ -111,7 +114,7 @@ test('a failed create with --keep removes the chunks that no snapshot has, and s
   assert.deepEqual(await repository.first.list('chunks'), [])
 })
 
-test('a checkpoint that cannot be read is refused before the wait for finality', async (t) => {
+test('an unreadable checkpoint is rejected before the wait for finality', async (t) => {
   const { create, address, feed, opener, path } = await stoppedReplica(t, 1)
   for (let i = 0; i < 3; i++) await feed.append([new Uint8Array(70_000)])
   const operator = await opener({ trimSecret: TRIM_SECRET })
@@ -129,7 +132,7 @@ test('a checkpoint that cannot be read is refused before the wait for finality',
   assert.ok(output.includes(`${path('none')} cannot be read`), output)
 })
 
-test('a replica that cannot reach the head answers for a final block, and is not ready', async (t) => {
+test('a replica that cannot reach the head serves finalized blocks, but is not ready', async (t) => {
   const [{ path, process, host }, port] = [folderFor(t), await freePort()]
   const made = new Feed(createChainBuilder({ number: 300 }))
   const { header, config } = made.chain.genesis

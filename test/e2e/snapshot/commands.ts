@@ -1,4 +1,4 @@
-/** What the runs of real processes with snapshots share. */
+/** Helpers for snapshot tests that run real processes. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -52,13 +52,13 @@ export async function shellCommandFor(
   return `'${process.execPath}' -e "fetch('http://127.0.0.1:${port}/$DROVER_GENERATION/$DROVER_CLUSTER')"`
 }
 
-/** Starts a command, and kills it when `isTime` is true. False where it had ended before. */
+/** Starts a command and kills it when `isTime` returns true. Returns false if it had already exited. */
 export async function killedWhen(
   isTime: (log: string) => boolean,
   ...words: readonly string[]
 ): Promise<boolean> {
   const command = new DroverProcess(...words)
-  const ended = command.start(WAIT_MS).catch(() => {}) // it never says that it is ready
+  const ended = command.start(WAIT_MS).catch(() => {}) // it never reports ready
   while (command.isRunning && !isTime(command.log)) await sleep(2)
   await Promise.all([command.kill('SIGKILL'), ended])
   return command.ending === 'SIGKILL'

@@ -1,4 +1,7 @@
-/** A replica that has restored a snapshot, and has not reached the end of its feed. */
+/**
+ * Checks which requests a replica serves after it has restored a snapshot, but before it has reached the
+ * feed's end.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { type Frame, refOf } from '#chain/block/frame.ts'
@@ -33,7 +36,7 @@ const REFUSED = 'refused'
 
 type Asked = readonly [method: string, ...params: unknown[]]
 
-/** The snapshot is of block 16, and its finalized mark is older. Alice's balance at block n is n. */
+/** Restores a snapshot of block 16, whose finalized head is older. Alice's balance at block n is n. */
 async function restored(more: Pick<AnswererParts, 'aside' | 'methods'> = {}) {
   const [chain, kv, { repository, chunks }] = [
     createChainBuilder({ number: 16 }),
@@ -93,7 +96,7 @@ function resultOf(item: AnswerItem): unknown {
   return result
 }
 
-test("the state of the snapshot's block is answered before any block is applied", async () => {
+test("the state of the snapshot's block is served before any block is applied", async () => {
   const { first, ask } = await restored()
   const calls: Asked[] = [
     ['eth_getBalance', alice, '0x10'],
@@ -103,7 +106,7 @@ test("the state of the snapshot's block is answered before any block is applied"
   assert.deepEqual(await ask(calls), ['0x10', '0x10', '0x'])
 })
 
-test('a final block is answered with its own state and logs', async () => {
+test('a finalized block is served with its own state and logs', async () => {
   const { grow, mark, ask } = await restored()
   const [final, head] = [grow(), grow()]
   mark(final, head)
@@ -115,7 +118,7 @@ test('a final block is answered with its own state and logs', async () => {
   assert.deepEqual([balance, (block as { number: string }).number, (logs as []).length], ['0x11', '0x11', 1])
 })
 
-test('a call whose answer the rest of the feed may change is refused, and its batch with it', async () => {
+test('a call whose result the rest of the feed could change is rejected, along with its batch', async () => {
   const { grow, mark, ask } = await restored()
   const [final, head] = [grow(), grow()]
   mark(final, head)
@@ -154,7 +157,7 @@ test('a call whose answer the rest of the feed may change is refused, and its ba
     )
 })
 
-test('an older block that is not stored yet is refused, and never absent', async () => {
+test('an older block that is not stored yet is rejected, never reported as missing', async () => {
   const { ask } = await restored()
   const calls: Asked[] = [
     ['eth_getBlockByNumber', '0x5', false],
@@ -164,7 +167,7 @@ test('an older block that is not stored yet is refused, and never absent', async
   assert.deepEqual(await ask(calls), [REFUSED, REFUSED, REFUSED])
 })
 
-test('a block that is not verified, a higher X-Min-Block and a gateway are refused', async () => {
+test('requests for an unverified block, with a higher X-Min-Block, or from a gateway are rejected', async () => {
   const { first, grow, mark, ask } = await restored()
   const [verified, final] = [grow(), grow()]
   mark(final, verified)
@@ -177,7 +180,7 @@ test('a block that is not verified, a higher X-Min-Block and a gateway are refus
   )
 })
 
-test('a result in pages is refused, because the next batch would break it off', async () => {
+test('a paged result is rejected, because the next catch-up batch would interrupt it', async () => {
   const item: AnswerItem = { kind: 'encoded', parts: ['{"jsonrpc":"2.0","id":1,"result":['] }
   const methods = new Map(createMethods(''))
   const getLogs = methods.get('eth_getLogs')

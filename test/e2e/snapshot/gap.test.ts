@@ -12,7 +12,7 @@ import { restoreIfNeeded } from '#snapshot/restore/restore.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { liveStore } from './live-store.ts'
 
-test('a replica passes over a snapshot from before a gap in the feed, and a master does not', async () => {
+test('a replica skips a snapshot from before a feed gap, but a master does not', async () => {
   const { take, feed, blocks, repository, objects } = await liveStore(9)
   const taken = await take({ checkpointAt: async () => Uint8Array.of(1) })
   await objects.remove(`manifests/${taken.id}`)
@@ -34,7 +34,7 @@ test('a replica passes over a snapshot from before a gap in the feed, and a mast
     living,
   })
   assert.deepEqual([await restored('state'), await restored('checkpoint')], [[], [old]])
-  // It lacks a chunk, so the old one is looked at first.
+  // This one lacks a chunk, so the old one is tried first.
   const young = await repository.publish('manifests', {
     ...{ ...old, block: refOf(header), position: old.position + 1 },
     checkpoint: { hash: '0'.repeat(64), bytes: 1 },
@@ -42,7 +42,7 @@ test('a replica passes over a snapshot from before a gap in the feed, and a mast
   assert.deepEqual(await restored('state'), [young])
 })
 
-test('beats with the living base tell of a gap, and without them the feed is read', async () => {
+test('hasGapAfter detects a gap from heartbeats that report the start block, or else by reading the feed', async () => {
   for (const isTold of [false, true]) {
     const { feed, last } = await feedWithGap()
     const { next } = await feed.log.bounds()
@@ -61,7 +61,7 @@ test('beats with the living base tell of a gap, and without them the feed is rea
   }
 })
 
-test('a rebase that the feed ignored is no gap, but only a master that has read it can tell', async () => {
+test('an ignored rebase record is not a gap, but only a heartbeat from a master that has read it shows that', async () => {
   const { feed, last } = await feedWithGap()
   const { header } = last.block
   const [block, { next: position }] = [refOf(header), await feed.log.bounds()]

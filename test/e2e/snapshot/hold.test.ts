@@ -18,7 +18,7 @@ import { stored } from '#store/testing/stored.ts'
 import '#test/support/core.ts'
 import { waitFor } from '#test/support/wait.ts'
 
-test('a replica keeps history for a snapshot up to a limit, and forgets the hold of a killed command', async () => {
+test('a replica holds history for a snapshot up to a limit, and releases the hold of a killed command', async () => {
   await using scope = openScope('test')
   const dir = mkdtempSync(join(tmpdir(), 'drover-hold-'))
   scope.defer(() => rmSync(dir, { recursive: true }))

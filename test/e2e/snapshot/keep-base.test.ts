@@ -1,4 +1,4 @@
-/** The keeper of a replica's chunks, while its store and its places change under it. */
+/** Tests the chunk fetcher while the replica's store and snapshot locations change under it. */
 import assert from 'node:assert/strict'
 import test, { type TestContext } from 'node:test'
 import { refOf } from '#chain/block/frame.ts'
@@ -20,7 +20,7 @@ import { memoryRepository } from './memory-objects.ts'
 const CHUNKS = 20
 const LONG_MS = 20_000
 
-/** A store beside a running node, and a place with a snapshot of its final block. */
+/** Sets up a store of an attached cluster, and a location with a snapshot of its finalized block. */
 async function replica(t: TestContext) {
   const [chain, place, own, clock] = [
     createChainBuilder(),
@@ -47,9 +47,9 @@ async function replica(t: TestContext) {
   }
   const snapshot = await place.repository.publish('manifests', fields as unknown as Manifest)
   const world = {
-    /** How far the copy of the state is. */
+    /** The key that state sync has reached. */
     copiedTo: undefined as Uint8Array | undefined,
-    /** Runs before each chunk is given. */
+    /** Runs before each chunk is served. */
     onChunk(_given: number): void {},
     stalls: [] as string[],
   }
@@ -75,7 +75,7 @@ async function replica(t: TestContext) {
   return { store, start, place, snapshot, world, clock, keep, chunksHere, isToFold }
 }
 
-test('a replica keeps its whole copy of the state, unless an option names a place', async (t) => {
+test('a replica keeps its fully synced state unless an option names a snapshot location', async (t) => {
   for (const keepsCopy of [true, false]) {
     const { world, clock, keep, chunksHere, isToFold } = await replica(t)
     world.copiedTo = END_KEY
@@ -85,7 +85,7 @@ test('a replica keeps its whole copy of the state, unless an option names a plac
   }
 })
 
-test('a replica with an unfinished copy takes a snapshot', async (t) => {
+test('a replica with an unfinished state sync downloads a snapshot', async (t) => {
   const { world, clock, keep, isToFold } = await replica(t)
   world.copiedTo = FIRST_KEY
   keep({ keepsCopy: true })
@@ -93,7 +93,7 @@ test('a replica with an unfinished copy takes a snapshot', async (t) => {
   assert.ok(isToFold())
 })
 
-test('a copy that becomes whole while a snapshot is fetched stays, and the chunks go', async (t) => {
+test('if state sync completes during a snapshot download, the synced state stays and the chunks are deleted', async (t) => {
   const { world, clock, keep, chunksHere, isToFold } = await replica(t)
   world.onChunk = () => (world.copiedTo = END_KEY)
   keep({ keepsCopy: true })
@@ -101,19 +101,19 @@ test('a copy that becomes whole while a snapshot is fetched stays, and the chunk
   assert.deepEqual([chunksHere(), isToFold()], [0, false])
 })
 
-test('the chunks of a half-fetched snapshot stay while no place offers it', async (t) => {
+test('the chunks of a partly downloaded snapshot are kept while no location offers it', async (t) => {
   const { place, snapshot, world, clock, keep, chunksHere } = await replica(t)
   world.onChunk = (given) => {
     if (given < CHUNKS / 2) return
     place.all.delete(manifestName(snapshot.id))
-    throw new Fault('snapshot/storage', 'the giver has left')
+    throw new Fault('snapshot/storage', 'the server has left')
   }
   keep({ keepsCopy: false })
   await clock.advance(LONG_MS)
   assert.equal(chunksHere(), CHUNKS / 2)
 })
 
-test('a store that leaves its snapshot at a gap ends the fetch, and that is no stall', async (t) => {
+test('a store reset at a feed gap cancels the download without reporting a stall', async (t) => {
   const { store, start, snapshot, world, clock, keep } = await replica(t)
   store.commit((writer) => writer.standOn(snapshot))
   let fetched = 0

@@ -30,7 +30,7 @@ async function follow(store: Store, { log }: Feed): Promise<void> {
   while (applier.position() < next) applier.take(await log.read(applier.position(), { maxBytes: 1e9 }))
 }
 
-test('a store that begins 2,100 blocks above the finalized one follows the marks like its source', async () => {
+test('a store restored 2,100 blocks above the finalized head tracks finality like its source', async () => {
   const feed = new Feed()
   await feed.begin()
   const frames = Array.from({ length: 2_100 }, () => feed.chain.next({}))

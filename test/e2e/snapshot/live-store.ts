@@ -1,4 +1,4 @@
-/** A store whose chain grows, and snapshots of it in a repository in memory. */
+/** A test fixture: a store with a growing chain, and an in-memory repository for its snapshots. */
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
@@ -22,7 +22,7 @@ import { memoryRepository } from './memory-objects.ts'
 export const step = async (): Promise<void> => {}
 export const lock = { check() {} }
 
-/** A flat store on a chain with true state roots. Blocks are final at a depth of 3. */
+/** Creates a flat store on a chain with real state roots. Blocks are finalized at a depth of 3. */
 export async function liveStore(seed: number) {
   const chain = createChangingChain(createPrng(seed))
   const feed = new Feed(
@@ -68,7 +68,7 @@ export async function liveStore(seed: number) {
   return { ...place, feed, kv, store, blocks, grow, take }
 }
 
-/** Those of a block without transactions. */
+/** Sets the header's roots to those of a block without transactions. */
 function withRoots(made: TestBlock): TestBlock {
   const [frame, empty] = [made.frame as Frame, fromHex(EMPTY_TRIE_ROOT)]
   const roots = { transactionsRoot: empty, receiptsRoot: empty, ommersHash: keccak256(Uint8Array.of(0xc0)) }

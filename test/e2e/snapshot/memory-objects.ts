@@ -1,4 +1,4 @@
-/** A repository in memory, with chunks of a few rows. */
+/** An in-memory snapshot repository for tests, with chunks of a few rows. */
 import { hash } from 'node:crypto'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import type { ObjectFiles, Objects } from '#io/storage/objects.ts'
@@ -40,7 +40,7 @@ export function memoryRepository(chunkBytesMax = 1_500, nowMs = () => 0) {
       checksum,
       chunkBytesMax,
     }),
-    /** With an empty cache. */
+    /** Opens chunk lookups with an empty cache. */
     chunks: () => openLookups({ places: [objects], checksum, wanted: (name) => wanted.add(name) }),
   }
 }

@@ -35,13 +35,13 @@ async function assertKeeps(t: TestContext, place: string, more: Partial<PlaceSet
   assert.deepEqual(await first.list('chunks'), [])
 }
 
-test('a folder keeps objects', (t) => assertKeeps(t, join(folderFor(t), 'new')))
+test('a directory stores objects', (t) => assertKeeps(t, join(folderFor(t), 'new')))
 
-test('a folder on a full disk refuses a chunk, and still takes the lock of a prune', async (t) => {
+test('a directory on a full disk rejects a chunk, but still accepts the lock of a prune', async (t) => {
   const folder = openFolder(folderFor(t), Number.MAX_SAFE_INTEGER)
   await assert.rejects(folder.put('chunks/a', new Uint8Array(1 << 20)), {
     code: 'snapshot/storage',
-    message: /make room/,
+    message: /free up space/,
   })
   await folder.put('locks/a', Uint8Array.of(1))
   assert.deepEqual(await folder.list('chunks'), [])
@@ -54,7 +54,7 @@ test('a peer is read-only', async (t) => {
     await assert.rejects(write, { code: 'snapshot/storage', message: /is read-only/ })
 })
 
-test('S3 keeps objects', needs('s3'), async (t) => {
+test('S3 stores objects', needs('s3'), async (t) => {
   const { place, endpoint, stop } = await startS3(folderFor(t))
   t.after(stop)
   await assertKeeps(t, place, { s3Endpoint: endpoint })

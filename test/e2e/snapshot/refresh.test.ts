@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import test from 'node:test'
 import { untilWhole } from '#cli/snapshot/support/children.ts'
 
-test('a refresh takes only a replica of the new generation of its cluster as ready', async (t) => {
+test("refresh accepts only a replica of its cluster's new generation as ready", async (t) => {
   const status = JSON.stringify({ jsonrpc: '2.0', id: 1, result: { cluster: 'one', generation: 1 } })
   const server = createServer(({ method }, response) => response.end(method === 'POST' ? status : ''))
   await once(server.listen(0, '127.0.0.1'), 'listening')

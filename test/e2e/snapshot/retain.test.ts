@@ -10,7 +10,7 @@ import { memoryRepository } from './memory-objects.ts'
 
 const HOUR_MS = 3_600_000
 
-test('the feed is kept back to the newest copy of a client that has all its chunks', async () => {
+test('the feed is retained back to the newest client backup that has all its chunks', async () => {
   const [feed, { repository, objects }] = [createMemoryRecordLog(), memoryRepository()]
   const envelope = {
     schema: RECORD_VERSIONS_WRITTEN.to,
@@ -19,7 +19,7 @@ test('the feed is kept back to the newest copy of a client that has all its chun
     epoch: 1,
     incarnation: 1n,
   }
-  // The record at position n is of hour n.
+  // The record at position n was written in hour n.
   await feed.append(
     Array.from({ length: 10 }, (_, hour) =>
       encodeRecord({

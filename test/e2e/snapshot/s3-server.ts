@@ -1,4 +1,7 @@
-/** versitygw on a folder, with one bucket. This process and its later children get its keys. */
+/**
+ * Runs versitygw, an S3-compatible server, on a directory with one bucket. This process and its later
+ * children get the credentials.
+ */
 import { spawn } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -6,7 +9,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { VERSITYGW } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 
-/** The objects of `place` are the files under `dir/bucket/snapshots`. */
+/** Starts the server. Objects at the returned location are the files under `dir/bucket/snapshots`. */
 export async function startS3(dir: string) {
   const address = `127.0.0.1:${await freePort()}`
   mkdirSync(join(dir, 'bucket'), { recursive: true })

@@ -60,7 +60,7 @@ async function killedEverywhere(
   }
 }
 
-test('a snapshot has the state of its block, although blocks come between its reads', async () => {
+test('a snapshot has the state of its block even if new blocks arrive between its reads', async () => {
   const { take, grow, blocks, repository } = await liveStore(1)
   const snapshot = await take({ rowsMax: 2, step: grow })
   const kv = memoryKeyValue()
@@ -69,7 +69,7 @@ test('a snapshot has the state of its block, although blocks come between its re
   assertState(openStore(kv, { compress: stored }), blocks[snapshot.block.number] as TestBlock)
 })
 
-test('a snapshot begins again when its block is reorganised away', async () => {
+test('takeSnapshot starts over when its block is reorged out', async () => {
   const { take, grow, blocks, store } = await liveStore(2)
   const lost = blocks.at(-1)
   const reorganise = async (): Promise<void> => {
@@ -81,7 +81,7 @@ test('a snapshot begins again when its block is reorganised away', async () => {
   assert.deepEqual((await take({ step: reorganise })).block, refOf((blocks[1] as TestBlock).header))
 })
 
-test('a snapshot reads on during a large switch above its block, but not during one below or a catch-up', async () => {
+test('a snapshot keeps reading during a large reorg above its block, but not during one below it or a catch-up', async () => {
   const { grow, blocks, store } = await liveStore(2)
   const { read, point } = stillOfHead(store)
   await grow()
@@ -92,12 +92,12 @@ test('a snapshot reads on during a large switch above its block, but not during 
     return read(({ heads }) => heads.head.number)
   }
   store.commit((writer) => writer.setCatchingUpTo(9))
-  assert.throws(() => read(() => {}), { message: /between two blocks/ })
+  assert.throws(() => read(() => {}), { message: /middle of a catch-up batch/ })
   assert.equal(readDuring(above), above.number)
-  assert.throws(() => readDuring(above, own), { message: /reorganised/ })
+  assert.throws(() => readDuring(above, own), { message: /reorged out/ })
 })
 
-test('a store with a wrong row or without a code is not published', async () => {
+test('a snapshot of a store with a wrong row or missing bytecode is not published', async () => {
   for (const table of ['storage', 'code'] as const) {
     const { take, kv, repository } = await liveStore(3)
     kv.clear(table)
@@ -106,17 +106,17 @@ test('a store with a wrong row or without a code is not published', async () => 
   }
 })
 
-test('a store with a wrong transaction is not published', async () => {
+test('a snapshot of a store with a wrong transaction is not published', async () => {
   const { take, store } = await liveStore(3)
   const { receipts, block } = createChainBuilder().next({ logs: [[]] })
   store.commit((writer) => {
     const frame = writer.undo()
     writer.apply({ ...frame, receipts, block: { ...block, header: frame.block.header } })
   })
-  await assert.rejects(take(), { code: 'snapshot/unproven', message: /block 1 is wrong/ })
+  await assert.rejects(take(), { code: 'snapshot/unproven', message: /block 1 is invalid/ })
 })
 
-test('a store with an orphan among its blocks is not published', async () => {
+test('a snapshot of a store with an orphan among its blocks is not published', async () => {
   const { take, store, grow } = await liveStore(3)
   await grow()
   const block = inSnapshot(store, (view) => view.block(1)) ?? assert.fail()
@@ -127,11 +127,11 @@ test('a store with an orphan among its blocks is not published', async () => {
   }
   await assert.rejects(take({ store: { snapshot } }), {
     code: 'snapshot/unproven',
-    message: /block 2 is wrong: it does not follow the block before it/,
+    message: /block 2 is invalid: it does not follow the block before it/,
   })
 })
 
-test('old blocks outlive damaged state, and damaged ones need a replica that has them', async () => {
+test('old blocks survive damaged state chunks, and damaged block chunks need a replica that has the blocks', async () => {
   const { take, store, objects } = await liveStore(10)
   await take()
   const { blocks, layers, block } = await take()
@@ -148,12 +148,12 @@ test('no snapshot is taken while the earlier ones cannot be listed', async (t) =
   await take()
   const list = objects.list.bind(objects)
   t.mock.method(objects, 'list', (kind: Parameters<typeof list>[0]) =>
-    kind === 'manifests' ? Promise.reject(new Fault('snapshot/storage', 'away')) : list(kind),
+    kind === 'manifests' ? Promise.reject(new Fault('snapshot/storage', 'unreachable')) : list(kind),
   )
   await assert.rejects(take(), { code: 'snapshot/storage' })
 })
 
-test('a start prefers a whole snapshot to a newer one that lacks a chunk', async () => {
+test('a restore prefers a complete snapshot to a newer one that lacks a chunk', async () => {
   const { take, repository, objects, feed } = await liveStore(11)
   const [whole, newer, restored] = [await take(), await take(), [] as Manifest[]]
   await objects.remove(chunkName(newer.layers.at(-1)?.[0]?.hash ?? ''))
@@ -164,7 +164,7 @@ test('a start prefers a whole snapshot to a newer one that lacks a chunk', async
   assert.deepEqual(restored, [whole])
 })
 
-test('a manifest that is not JSON stops only a process whose options ask for a snapshot', async () => {
+test('a manifest that is not JSON stops only a process whose options request a snapshot', async () => {
   const { repository, objects, feed } = await liveStore(11)
   const bytes = Uint8Array.of(0x7b)
   await objects.put(`manifests/${toHex(keccak256(bytes)).slice(2)}`, bytes)
@@ -177,7 +177,7 @@ test('a manifest that is not JSON stops only a process whose options ask for a s
   await assert.rejects(start(false), { code: 'snapshot/damaged', message: /not JSON/ })
 })
 
-test('a snapshot is a layer on the last one, unless that is damaged', async () => {
+test('a snapshot is a layer on the previous one, unless that is damaged', async () => {
   const { take, objects, repository } = await liveStore(4)
   const [first, second] = [await take(), await take()]
   assert.deepEqual([second.layers.length, second.layers[0]], [2, first.layers[0]])
@@ -187,7 +187,7 @@ test('a snapshot is a layer on the last one, unless that is damaged', async () =
   await verify(third, { repository, compress: stored, step })
 })
 
-test('a kill at any write of create or prune leaves only whole snapshots, and prune then leaves no garbage', async () => {
+test('a kill at any write of create or prune leaves only complete snapshots, and the next prune leaves no garbage', async () => {
   const { take, life, repository, all, store } = await liveStore(5)
   const allWhole = async (): Promise<void> => {
     const { found } = await repository.list('manifests')
@@ -227,7 +227,7 @@ test('the run after a kill writes only the chunks that are missing or damaged', 
   }
 })
 
-test('prune removes the files of killed writes, and no foreign one', async () => {
+test('prune deletes the temporary files of killed writes, but no unrelated files', async () => {
   const { all, objects, repository } = memoryRepository()
   const [hash, mark] = ['a'.repeat(64), crypto.randomUUID()]
   for (const name of [`chunks/${hash}`, `manifests/${hash}`, `clients/${hash}`, 'trials/last'])
@@ -238,7 +238,7 @@ test('prune removes the files of killed writes, and no foreign one', async () =>
   assert.deepEqual([...all.keys()], kept)
 })
 
-test('a restore over an old store that is killed at any transaction leaves that store or none', async () => {
+test('a restore that is killed at any transaction leaves the old store or none', async () => {
   const { take, repository, blocks, kv, store } = await liveStore(6)
   const snapshot = await take()
   await killedEverywhere(
@@ -253,7 +253,7 @@ test('a restore over an old store that is killed at any transaction leaves that 
   assertState(openStore(kv, { compress: stored }), blocks[snapshot.block.number] as TestBlock)
 })
 
-test('missed chunks are fetched first, hot ones before the rest, and a second place mends a damaged one', async () => {
+test('fetchChunks fetches missed chunks first, then hot ones, and replaces a damaged one from a second location', async () => {
   const { take, repository, objects } = await liveStore(7)
   const snapshot = await take()
   const [cold, hot, missed] = snapshot.layers[0] as [Chunk, Chunk, Chunk]
@@ -276,7 +276,7 @@ test('missed chunks are fetched first, hot ones before the rest, and a second pl
   await verify(snapshot, { ...own, compress: stored, step })
 })
 
-test('prune keeps the newest snapshot that starts masters, and does not count one that lacks a chunk', async () => {
+test('prune keeps the newest snapshot with a checkpoint, and does not count one that lacks a chunk', async () => {
   const { take, repository, objects } = await liveStore(8)
   const forMasters = await take({ checkpointAt: async () => Uint8Array.of(1) })
   const [, whole, broken] = [await take(), await take(), await take()]
@@ -285,7 +285,7 @@ test('prune keeps the newest snapshot that starts masters, and does not count on
   assert.deepEqual((await repository.list('manifests')).found, [broken, whole, forMasters])
 })
 
-test('a prune and a writer exclude each other, until the lock of a killed one has lapsed', async () => {
+test('a prune and a writer exclude each other until the lock of a killed one expires', async () => {
   let nowMs = 0
   const { objects } = memoryRepository(1, () => nowMs)
   const parts = { clock: { ...createVirtualClock(), nowMs: () => nowMs }, random: createRandom() }
@@ -300,7 +300,7 @@ test('a prune and a writer exclude each other, until the lock of a killed one ha
   await assert.rejects(lockRepository(objects, 'write', parts), { code: 'snapshot/busy' })
 })
 
-test('a snapshot from before a rebase, or of another feed, cannot be joined', async () => {
+test('a feed cannot be joined at a snapshot from before a gap or from another feed', async () => {
   const { take, feed, blocks } = await liveStore(9)
   const snapshot = await take()
   assert.equal((await judgeByRecords(feed.log, [snapshot]))(snapshot), undefined)
@@ -319,12 +319,12 @@ test('a snapshot from before a rebase, or of another feed, cannot be joined', as
   assert.equal(whyNot({ ...snapshot, position: snapshot.position + 1 }), undefined)
 })
 
-test('a snapshot of a later release is refused by name', () => {
+test('a snapshot from a later release is rejected with a specific Fault', () => {
   const { id, bytes } = encodeManifest({ schema: 2 })
   assert.throws(() => decodeManifest(id, bytes), { code: 'snapshot/schema' })
 })
 
-test('a peer gives no file outside its repository', () => {
+test('a peer serves no file outside its repository', () => {
   const { objects } = memoryRepository()
   for (const name of ['../node.key', 'chunks/../../node.key', '/etc/passwd', 'chunks/..'])
     assert.throws(
@@ -340,7 +340,7 @@ test('a peer gives no file outside its repository', () => {
     )
 })
 
-test('two clusters that are each down a tenth of the time are both down a hundredth', () => {
+test('planCapacity: two clusters that are each down 10 % of the time are both down 1 % of the time', () => {
   const sizes = { clientBytes: 1e12, snapshotBytes: 1e11, feedBytes: 0, machineCost: 100, terabyteCost: 10 }
   const { availability, machines, cost } = planOf({
     mtbfMs: 9,
@@ -352,7 +352,7 @@ test('two clusters that are each down a tenth of the time are both down a hundre
   assert.deepEqual([availability, machines, cost], [0.99, 6, 640])
 })
 
-test('a prune whose lock has lapsed removes nothing', async () => {
+test('a prune whose lock has expired deletes nothing', async () => {
   let nowMs = 0
   const { objects, repository } = memoryRepository(1, () => nowMs)
   const clock = { ...createVirtualClock(), nowMs: () => nowMs }
@@ -363,7 +363,7 @@ test('a prune whose lock has lapsed removes nothing', async () => {
   assert.ok((await repository.stock())(underWay))
 })
 
-test('a generation is dropped only when a later one has a whole snapshot', async () => {
+test('prune drops a generation only when a later one has a complete snapshot', async () => {
   const { take, repository } = await liveStore(8)
   const old = await take()
   const late = Uint8Array.of(1)

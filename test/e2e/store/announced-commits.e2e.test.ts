@@ -1,4 +1,7 @@
-/** The production applier and an answer thread's snapshots in two threads: a commit that one thread has shown is not missed by another. */
+/**
+ * Runs the production applier and an RPC thread's snapshots in two threads, and checks that a commit that one
+ * thread has served is never missed by another.
+ */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -23,15 +26,15 @@ import { stored } from '#store/testing/stored.ts'
 
 const BLOCKS = 20
 /**
- * A pause before and after each commit, so that other threads can run between the commit and the board's
- * update.
+ * A pause before and after each commit, so that other threads can run between the commit and the update of
+ * the shared status.
  */
 const PAUSE_MS = 5
 
 const directory = mkdtempSync(join(tmpdir(), 'drover-announced-'))
 after(() => rmSync(directory, { recursive: true }))
 
-test('a commit that one thread has shown is never followed by an older one from another', async () => {
+test('shared snapshots never show an older commit than another thread has already served', async () => {
   const path = join(directory, 'store')
   const kv = openLmdb({ path, mode: 'writer', durable: false })
   const buffer = new SharedArrayBuffer(BOARD_BYTES)

@@ -1,4 +1,4 @@
-/** A replica on LMDB is killed repeatedly while it takes blocks in large groups. */
+/** Crash recovery of catch-up: a replica on LMDB is killed repeatedly while it applies blocks in bulk. */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -16,7 +16,7 @@ import { farFeed, live } from './far-behind.ts'
 const directory = mkdtempSync(join(tmpdir(), 'drover-catch-up-'))
 after(() => rmSync(directory, { recursive: true }))
 
-test('a store that is killed repeatedly while catching up ends with the same rows as one that never stopped', async () => {
+test('catch-up that is killed repeatedly ends with the same rows as an uninterrupted one', async () => {
   const feed = await farFeed()
   const whole = memoryKeyValue()
   await live(feed, whole, 'one by one')

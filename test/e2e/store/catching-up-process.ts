@@ -1,6 +1,7 @@
 /**
- * Catches up for a number of transactions, reports that, and waits for the kill: `node catching-up-process.ts
- * PATH TRANSACTIONS`.
+ * Child process that catches up for a given number of transactions, reports that, and waits to be killed.
+ *
+ * Usage: `node catching-up-process.ts PATH TRANSACTIONS`
  */
 import { writeSync } from 'node:fs'
 import type { KeyValue } from '#io/storage/key-value.ts'

@@ -1,5 +1,6 @@
 /**
- * A chain in which every block writes its number to all slots. So a partly applied block is easy to detect.
+ * A test chain in which every block writes its number to all slots, which makes a partly applied block easy
+ * to detect.
  */
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'

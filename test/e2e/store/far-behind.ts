@@ -1,6 +1,6 @@
 /**
- * A feed of 120 final blocks, identical in every process, and a replica on LMDB that takes a few blocks at
- * once.
+ * Fixtures for catch-up tests: a feed of 120 finalized blocks that is identical in every process, and a
+ * replica on LMDB that applies a few blocks per batch.
  */
 import '#test/support/core.ts'
 import type { Compress } from '#io/compress.ts'
@@ -36,8 +36,8 @@ interface LiveParts {
 }
 
 /**
- * Brings a store to the end of the feed and tidies it. Returns the number of blocks that were taken in
- * groups.
+ * Syncs a store to the end of the feed and compacts it. Returns the number of blocks that were applied in
+ * bulk.
  */
 export async function live(
   feed: Pick<Feed, 'log' | 'chain'>,

@@ -1,6 +1,8 @@
 /**
- * Runs a transaction that does not fit on a small disk, and reports the result. Arguments: the store's folder, and `durable` or `mapped`. It needs its own process,
- * because a bug here would end the process.
+ * Child process that runs a transaction too large for a small disk, and reports the result. It is a separate
+ * process because a bug here would crash it.
+ *
+ * Arguments: the store's directory, and `durable` or `mapped`.
  */
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { utf8 } from '#lib/bytes.ts'

@@ -6,7 +6,7 @@ import test from 'node:test'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { POSTINGS, runOf } from '#store/log-index/posting-runs.ts'
 
-test('a run fills the pages of LMDB, at the end of its table and before other runs', async (t) => {
+test('a sorted run fills LMDB pages completely, both at the end of its table and before other runs', async (t) => {
   const path = mkdtempSync(join(tmpdir(), 'drover-pages-'))
   const kv = openLmdb({ path, mode: 'writer', durable: false })
   t.after(() => kv.close().finally(() => rmSync(path, { recursive: true })))

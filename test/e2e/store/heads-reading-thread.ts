@@ -1,5 +1,6 @@
 /**
- * Opens snapshots until it is stopped, and reports each head. Fails if a servable head is not one of `ends`.
+ * Worker thread that opens snapshots until it is stopped, and reports each head. It fails if a servable head
+ * is not one of `ends`.
  */
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'
@@ -18,7 +19,10 @@ while (Atomics.load(stop, 0) === 0) {
   const isServed = snapshot.catchingUpTo === undefined
   snapshot.release()
   if (!isServed || head.hash === last) continue
-  assert.ok(ends.includes(head.hash), `a reader sees block ${head.number}, in the middle of a switch`)
+  assert.ok(
+    ends.includes(head.hash),
+    `a reader saw block ${head.number} in the middle of a multi-transaction commit`,
+  )
   last = head.hash
   parentPort?.postMessage(last)
 }

@@ -1,4 +1,4 @@
-/** Switches on LMDB that need several transactions, while another thread reads. */
+/** Tests head changes and reorgs that need several LMDB transactions, while another thread reads. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -33,7 +33,7 @@ after(() => rmSync(directory, { recursive: true }))
 const SLOTS = 1_500
 const PLACES = 1n << 256n
 
-/** Keys in random places of the table. */
+/** Returns a key at a pseudo-random position in the table. */
 const slotKey = (n: number): Uint8Array =>
   bigintTo(
     (BigInt(n) * 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835_1082_276b_f3a2_7251_f86c_6a11_d0c1_8e95n) % PLACES,
@@ -44,7 +44,7 @@ const account = (number: number) => ({
   after: { nonce: BigInt(number), balance: BigInt(number), codeHash: new Uint8Array(32) },
 })
 
-/** Blocks with about as many rows as mainnet's. */
+/** Builds a branch whose blocks have about as many rows as mainnet blocks. */
 function branch(feed: Feed, parent: Frame | undefined, extra: string, length: number): Frame[] {
   const frames: Frame[] = []
   const first = parent?.block.header.number ?? 0
@@ -77,7 +77,7 @@ async function takeAll(feed: Feed, applier: Applier): Promise<void> {
   while (applier.position() < next) applier.take(await feed.log.read(applier.position(), { maxBytes: 1e9 }))
 }
 
-test('while large branches are applied and undone on LMDB, a reading thread only sees their last blocks', async () => {
+test('a reader thread sees only branch tips while large branches are applied and undone on LMDB', async () => {
   const feed = new Feed()
   await feed.begin()
   const old = branch(feed, undefined, 'old', 14)
@@ -121,7 +121,7 @@ test('while large branches are applied and undone on LMDB, a reading thread only
   await kv.close()
 })
 
-test('a single block above the row limit is still one LMDB transaction', async () => {
+test('the applier commits a single block above the row limit in one LMDB transaction', async () => {
   const BEFORE = 150_000
   const CHANGED = 22_000
   const address = makeAddress(7)

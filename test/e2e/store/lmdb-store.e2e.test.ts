@@ -1,4 +1,4 @@
-/** The store on LMDB with several threads and processes, which a store in memory cannot test. */
+/** Tests the store on LMDB across threads and processes, which the in-memory store cannot cover. */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -22,7 +22,7 @@ const COMMITS_SEEN = 50
 const directory = mkdtempSync(join(tmpdir(), 'drover-store-'))
 after(() => rmSync(directory, { recursive: true }))
 
-test('every block within the horizon still reads correctly after closing and reopening LMDB', async () => {
+test('every retained block reads correctly after LMDB is closed and reopened', async () => {
   let runs = 0
   await fc.assert(
     fc.asyncProperty(fc.array(command, { maxLength: 12 }), async (commands) => {
@@ -47,7 +47,7 @@ test('every block within the horizon still reads correctly after closing and reo
 test('a reader in another thread only sees complete snapshots, in order', async () => {
   const path = join(directory, 'threads')
   const { kv, store } = openCounting(path, 'writer')
-  // A flag to stop the thread, and its number of seen commits.
+  // A flag that stops the thread, and the number of commits that it has seen.
   const shared = new Int32Array(new SharedArrayBuffer(8))
   const worker = new Worker(new URL('./reading-thread.ts', import.meta.url), { workerData: { path, shared } })
   const ended = once(worker, 'exit')
@@ -66,7 +66,7 @@ test('a reader in another thread only sees complete snapshots, in order', async 
   await kv.close()
 })
 
-test('a writer killed at any moment leaves a store at a complete block, and the next one continues there', async () => {
+test('a writer killed at any moment leaves the store at a complete block, where the next writer resumes', async () => {
   const path = join(directory, 'killed')
   let highest = 0
   for (const commits of [1, 2, 7, 20, 40]) {

@@ -1,4 +1,7 @@
-/** Threads that read ahead of an applier, over a feed in another process: as production starts them, whole, ended in the middle and begun again. */
+/**
+ * Tests the applier's read-ahead threads, started as in production, against a feed in another process. It
+ * covers a complete run, and threads that exit midway and are restarted.
+ */
 import { feedOpener } from '#cli/shared/feed.ts'
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -21,7 +24,7 @@ const CHAIN_ID = 31_337n
 const directory = mkdtempSync(join(tmpdir(), 'drover-reader-'))
 after(() => rmSync(directory, { recursive: true }))
 
-test('with read-ahead threads a store gets the same rows as when it is filled block by block', async () => {
+test('catch-up with read-ahead threads produces the same rows as applying block by block', async () => {
   const address = `unix:${join(directory, 'feed.sock')}`
   const host = new DroverProcess('feed', 'serve', '--datadir', join(directory, 'feed'), '--listen', address)
   await host.start()
@@ -47,7 +50,7 @@ test('with read-ahead threads a store gets the same rows as when it is filled bl
     await live(feed, kv, 8, { startReader, log: hearing(said), compress })
     assert.deepEqual(allRows(kv), expected, name)
     assert.equal(
-      said.some((text) => text.includes('reads ahead has ended')),
+      said.some((text) => text.includes('read-ahead thread stopped')),
       isLost,
       name,
     )
@@ -73,10 +76,10 @@ test('with read-ahead threads a store gets the same rows as when it is filled bl
     compress,
   })
   assert.deepEqual(allRows(kv), expected)
-  assert.deepEqual(said, ['reading ahead has ended and begins again'])
+  assert.deepEqual(said, ['read-ahead stopped early: restarting it'])
 })
 
-/** A thread that ends by itself after a given number of pieces. */
+/** Wraps a reader so that its thread exits after a given number of pieces. */
 function endedAfter(start: StartReader, pieces: number): StartReader {
   return async (stretch, signal): Promise<Reader> => {
     const reader = await start({ ...stretch, end: stretch.from + 1 }, signal)

@@ -1,6 +1,6 @@
 /**
- * Opens snapshots until it is stopped, and checks each one completely. Counts the different ones in the
- * shared array.
+ * Worker thread that opens snapshots until it is stopped, and checks each one in full. It counts the distinct
+ * commits in the shared array.
  */
 import { workerData } from 'node:worker_threads'
 import { checkWhole, openCounting } from './counting-chain.ts'

@@ -1,11 +1,17 @@
-/** Binds shared snapshots as an answer thread does, until told to stop; fails where one is older than what another thread has shown. */
+/**
+ * Worker thread that takes shared snapshots as an RPC thread does, until it is stopped. It fails if a
+ * snapshot is older than a commit that another thread has already served.
+ */
 import { workerData } from 'node:worker_threads'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createBoard } from '#store/progress/shared-status.ts'
 import { createSharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
 import { openCounting } from './counting-chain.ts'
 
-/** `cells`: to stop it, how many commits it saw, and the last commit that another thread has shown. */
+/**
+ * `cells` holds the stop flag, the number of commits seen, and the last commit that another thread has
+ * served.
+ */
 const { path, board, cells } = workerData as { path: string; board: SharedArrayBuffer; cells: Int32Array }
 const { store } = openCounting(path, 'reader')
 const snapshots = createSharedSnapshots(store, { board: createBoard(board), clock: createClock() })

@@ -1,6 +1,7 @@
 /**
- * Applies and undoes blocks until it is killed: `node writing-process.ts PATH`. Writes one byte to standard
- * output for each commit.
+ * Child process that applies and undoes blocks until it is killed. It writes one byte to stdout per commit.
+ *
+ * Usage: `node writing-process.ts PATH`
  */
 import { writeSync } from 'node:fs'
 import { countingBlock, openCounting } from './counting-chain.ts'

@@ -9,14 +9,14 @@ export const copyMutants: readonly TestedMutant[] = [
     file: 'src/store/base-state/copy-mark.ts',
     find: 'chain.hashAt(readAt.number) === readAt.hash',
     replace: 'chain.hashAt(readAt.number) !== undefined',
-    test: [TESTS, 'deeper reorganisation'],
+    test: [TESTS, 'deeper reorg'],
   },
   {
     name: 'a store reads a copy that is older than itself',
     file: 'src/store/base-state/copy-mark.ts',
     find: 'chain.first().number <= since.number && ',
     replace: '',
-    test: [TESTS, 'begins again at a newer'],
+    test: [TESTS, 'reset to a newer'],
   },
   {
     name: 'a copy forgets the block at which a range was read',
@@ -37,7 +37,7 @@ export const copyMutants: readonly TestedMutant[] = [
     file: 'src/store/base-state/copy.ts',
     find: "  kv.write((tx) => tx.remove('meta', MARK_KEY))\n",
     replace: '',
-    test: [TESTS, 'begins again at a newer'],
+    test: [TESTS, 'reset to a newer'],
   },
   {
     name: 'a copy takes a range of a block that is not applied',
@@ -93,14 +93,14 @@ export const copyMutants: readonly TestedMutant[] = [
     file: 'src/replica/state-sync/member-source.ts',
     find: 'since.number >= own.number',
     replace: 'true',
-    test: [TESTS, 'begins later'],
+    test: [TESTS, 'starts later'],
   },
   {
     name: 'a removed key stays in the copy of a younger replica',
     file: 'src/store/base-state/overlay.ts',
     find: '    tx.put(OVERLAY',
     replace: '    if (value.length > 0) tx.put(OVERLAY',
-    test: [TESTS, 'begins later'],
+    test: [TESTS, 'starts later'],
   },
   {
     name: 'the join point of a copy is offered before it is final',

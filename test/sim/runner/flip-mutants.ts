@@ -100,7 +100,7 @@ export const flipMutants: readonly (Mutant | TestedMutant)[] = [
     'parts.feeds.readEndsAgain()',
     '',
   ]),
-  tested('longer grants', 'gateway/group/election', [
+  tested('longer leases', 'gateway/group/election', [
     'a successor waits only for grants of its own length',
     'Math.max(old?.grantMsMax ?? 0, leaseDurationMs)',
     'leaseDurationMs',

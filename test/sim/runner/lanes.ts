@@ -1,7 +1,7 @@
 /**
- * Runs seeds in parallel lanes. Each lane runs one seed at a time. A single lane uses this process; several
- * lanes use a process each. A seed gives the same result in every lane, because its runs share only built
- * blocks, which never change.
+ * Runs seeds in parallel. Each runner executes one seed at a time; a single runner uses this process, and
+ * several use one child process each. A seed gives the same result on any runner, because runs share only
+ * immutable blocks.
  */
 import { type ChildProcess, fork } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
@@ -14,11 +14,11 @@ export interface SeedOrder {
   readonly options: ScenarioOptions
 }
 
-/** Summary of one run among many. */
+/** Summary of one seed's run. */
 export interface SeedReport extends Pick<SeedRun, 'seed' | 'answers' | 'coldReads' | 'maintenances'> {
   /** The end of the trace after a violation; otherwise undefined. */
   readonly failure: readonly string[] | undefined
-  /** CPU time of its process since the previous report, in microseconds. */
+  /** CPU time used by the runner's process since its previous report, in microseconds. */
   readonly cpuMicros: number
 }
 
@@ -35,7 +35,7 @@ export function openLanes(count: number): Lane[] {
   return count === 1 ? [laneHere()] : Array.from({ length: count }, forkedLane)
 }
 
-/** A lane in this process. */
+/** Creates a runner that executes seeds in this process. */
 export function laneHere(): Lane {
   const runOne = runHere()
   let before = process.cpuUsage()
@@ -62,7 +62,11 @@ function forkedLane(): Lane {
         resolve(report as SeedReport)
       }
       const onExit = (code: number | null): void =>
-        reject(new Error(`the process of seed ${order.seed} of ${order.options.scenario} ended with ${code}`))
+        reject(
+          new Error(
+            `the worker for seed ${order.seed} of ${order.options.scenario} exited with code ${code}`,
+          ),
+        )
       child.once('message', onMessage).once('exit', onExit)
       child.send(order)
       return promise

@@ -11,7 +11,7 @@ import { storeMutants } from './store-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 
-test('the text that a mutant replaces occurs exactly once in its file', () => {
+test("each mutant's search text occurs exactly once in its file", () => {
   const stale = [
     ...mutants,
     ...copyMutants,

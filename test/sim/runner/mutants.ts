@@ -325,7 +325,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'const vote = countVotes(voters, byVoter)',
     replace: 'const vote = countVotes(new Set(byVoter.keys()), byVoter)',
     // 100 seeds of `strays` do not find it: their masters contradict the wrong replica.
-    test: ['src/gateway/head/machine/claims.test.ts', 'every order of speaking'],
+    test: ['src/gateway/head/machine/claims.test.ts', 'every order of reports'],
   },
   {
     name: 'a replica that names wrong heads is asked on',
@@ -642,16 +642,16 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
       head.take = (input) => clock.after(30, () => take(input))
       const askFastest = async (body, signal) => {
         await clock.sleep(1) // the status follows its move
-        const link = links.all('replica').find((link) => link.heard()?.status.head?.position >= told)
-        return (await link?.ask({ head: link.heard().status.head, body, deadlineMs: 1000 }, { signal }))?.answer
+        const link = links.all('replica').find((link) => link.lastStatus()?.status.head?.position >= told)
+        return (await link?.request({ head: link.lastStatus().status.head, body, deadlineMs: 1000 }, { signal }))?.response
       }
-      const early = createChainEvents({ ask: askFastest, clock, log, metrics: eventMetrics }, scope)
+      const early = createChainEvents({ request: askFastest, clock, log, metrics: eventMetrics }, scope)
       const served = (place) => place.position > told && ((told = place.position), early.served(place))
       const learn = ({ position, change }) => {
-        early.learn({ position, change })
+        early.addMove({ position, change })
         if (isOpen) served({ position, head: change.added.at(-1) ?? change.join })
       }
-      const events = { ...early, served, learn, open: (...of) => ((isOpen = true), early.open(...of)) }`,
+      const events = { ...early, served, addMove: learn, open: (...of) => ((isOpen = true), early.open(...of)) }`,
     caughtBy: ['P3'],
     scenario: 'reorgs',
   },

@@ -1,6 +1,6 @@
 /**
- * Runs seeds in this process. It loads the core, gives each turn its own macrotask, and reports an unhandled
- * rejection as a bug.
+ * Runs seeds in the current process. It loads the WebAssembly module, runs each turn in its own macrotask,
+ * and reports unhandled rejections as bugs.
  */
 import { readFileSync } from 'node:fs'
 import { installCore } from '#wasm/core.ts'
@@ -11,12 +11,12 @@ import { Killed } from '#sim/world/life.ts'
 export type RunOne = (seed: number, options: ScenarioOptions, verbosity: 'short' | 'full') => Promise<SeedRun>
 
 /**
- * Turns per round of the event loop. Each round polls the system for I/O, which a simulation never has.
- * Promises settle between any two turns.
+ * Number of turns per event loop iteration. Batching them avoids polling for I/O, which a simulation never
+ * has. Promises still settle between any two turns.
  */
 const TURNS_IN_A_ROW = 64
 
-/** Call it once per process. */
+/** Returns a function that runs one seed in this process. Call it only once per process. */
 export function runHere(): RunOne {
   const host = hostHere()
   return (seed, options, verbosity) => {
@@ -26,7 +26,10 @@ export function runHere(): RunOne {
   }
 }
 
-/** Call it once per process. */
+/**
+ * Loads the WebAssembly module and returns the driver that runs a simulation's turns. Call it only once per
+ * process.
+ */
 export function hostHere(): Host {
   const wasm = readFileSync(new URL('../../../crates/drover_evm.wasm', import.meta.url))
   installCore(new WebAssembly.Module(wasm))

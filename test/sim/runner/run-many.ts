@@ -1,4 +1,6 @@
-/** Runs many seeds. It prints each failure with the command that replays it, the progress, and a summary. */
+/**
+ * Runs a range of seeds, and prints progress, each failure with the command that replays it, and a summary.
+ */
 import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
 import { openLanes, type SeedReport } from './lanes.ts'
@@ -7,7 +9,7 @@ export interface ManyOptions {
   readonly from: number
   readonly count: number
   readonly jobs: number
-  /** The seeds rotate through the scenarios of `ALL` instead of using the one in the options. */
+  /** If true, the seeds rotate through the scenarios in `ALL` instead of using the one in the options. */
   readonly isAll: boolean
   readonly untilFailure: boolean
 }
@@ -18,7 +20,7 @@ const ALL = SCENARIOS.filter(
   (name) => !['deep-reorgs', 'maintenance', 'sleepers', 'strays', 'liars', 'gateways'].includes(name),
 )
 
-/** Returns whether all seeds ran and none failed. */
+/** Runs the seeds, and returns true if all of them ran and none failed. */
 export async function runMany(many: ManyOptions, options: ScenarioOptions): Promise<boolean> {
   const { from, count } = many
   const startedMs = performance.now()
@@ -30,7 +32,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
   process.once('SIGINT', () => (isStopped = true)).once('SIGTERM', () => (isStopped = true))
   const optionsOf = (seed: number): ScenarioOptions =>
     many.isAll ? { ...options, scenario: ALL[seed % ALL.length] as ScenarioName } : options
-  /** The command that continues the run from the first unfinished seed. */
+  /** Returns the command that resumes the run from the first unfinished seed. */
   const goOn = (): string => {
     const next = Math.min(from + started, ...running)
     return `npm run sim -- --seeds ${from + count - next} --from ${next}${many.isAll ? ' --scenario all' : ''}${flags(options)}${many.jobs > 1 ? ` --jobs ${many.jobs}` : ''}`
@@ -70,14 +72,14 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
     }),
   )
   console.log(
-    `${done} seeds from ${from}, ${failed.length} failed, ${answers} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${coldReads > 0 ? `${coldReads} cold reads, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed`,
+    `${done} seeds from ${from}, ${failed.length} failed, ${answers} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${coldReads > 0 ? `${coldReads} on-demand reads, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed`,
   )
   if (failed.length > 0) console.log(`failed: ${failed.join(', ')}`)
   if (done < count && !many.untilFailure) console.log(`stopped early; the rest: ${goOn()}`)
   return failed.length === 0 && done === count
 }
 
-/** The flags that differ from the defaults, for a replay. */
+/** Formats the options that differ from the defaults as flags for a replay command. */
 function flags(options: ScenarioOptions): string {
   return Object.entries({ ...options, 'faults-ms': options.faultsMs })
     .filter(([name, value]) => {

@@ -1,6 +1,7 @@
 /**
- * `npm run sim -- --scenario control` and `flip`: seeds of one subject, in each of its worlds or in one (`control-etcd`).
- * `flip-search` has no chance in it: its seeds are the numbers of the exhaustive searches.
+ * Runs the control store and head switch simulations of `npm run sim`. Each has several setups ("worlds"); a
+ * scenario name selects all of them (`control`) or one (`control-etcd`). The exhaustive head switch search
+ * uses no randomness: its seed is the number of the search to run.
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -17,7 +18,7 @@ const PROGRESS_SEEDS = 500
 
 type Play = (world: World, host: Host) => Promise<Readonly<Record<string, number>>>
 
-/** Stops at the first failure. Returns whether all seeds were clean. */
+/** Runs the seeds in order and stops at the first failure. Returns true if all of them passed. */
 export async function runWorlds(
   scenario: string,
   { from, seeds, verbosity }: { from: number; seeds: number; verbosity: 'short' | 'full' },
@@ -54,7 +55,7 @@ export async function runWorlds(
   return true
 }
 
-/** Gives each of several processes a range of the seeds. Each prints its own result. */
+/** Splits the seeds across several processes, each of which prints its own result. */
 export async function runWorldsApart(
   scenario: string,
   { from, seeds, jobs }: { from: number; seeds: number; jobs: number },

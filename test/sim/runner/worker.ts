@@ -1,8 +1,11 @@
-/** One lane of `npm run sim -- --jobs N`: runs the seeds that its parent orders, until the parent ends. */
+/**
+ * Worker process for `npm run sim -- --jobs N`: runs the seeds that its parent sends, until the parent
+ * disconnects.
+ */
 import { laneHere, type SeedOrder } from './lanes.ts'
 
 const lane = laneHere()
-// Only the parent reacts to ctrl-C: it lets the running seeds finish.
+// Only the parent handles Ctrl-C, so that running seeds can finish.
 process.on('SIGINT', () => {})
 process.on('message', (order: SeedOrder) => {
   void lane.run(order).then((report) => process.send?.(report))

@@ -1,4 +1,4 @@
-/** A whole trie that gives ranges with their proofs, as a node does that serves snap/1. */
+/** Test helper: a full trie that serves ranges with proofs, like a snap/1 peer. */
 import { nibbleAt } from '#chain/trie/nibbles.ts'
 import { type TrieEntry, trieRoot } from '#chain/trie/trie-root.ts'
 import { compareBytes } from '#lib/bytes.ts'
@@ -13,6 +13,7 @@ export interface ServedTrie {
   range(origin: Uint8Array, count: number): { origin: Uint8Array; leaves: TrieEntry[]; proof: Uint8Array[] }
 }
 
+/** Builds a trie from the entries that can serve ranges and proofs. */
 export function serveTrie(entries: readonly TrieEntry[]): ServedTrie {
   const all = entries.toSorted((a, b) => compareBytes(a.key, b.key))
   let nodes: readonly PlacedNode[] | undefined

@@ -1,4 +1,7 @@
-/** All nodes of a whole trie, built as the Yellow Paper describes it (appendix D): the slow twin of a partial one. */
+/**
+ * Test helper: builds all nodes of a full trie as the Yellow Paper defines them (appendix D). It is the
+ * reference implementation for the partial trie.
+ */
 import { encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { hexPrefix, nibblesOf } from '#chain/trie/nibbles.ts'
 import type { TrieEntry } from '#chain/trie/trie-root.ts'
@@ -16,7 +19,7 @@ interface Leaf {
   readonly value: Uint8Array
 }
 
-/** The nodes that are found by their hashes: those of 32 bytes and more, and the root. */
+/** Returns the nodes that are referenced by hash: the root and every node of 32 bytes or more. */
 export function trieNodes(entries: readonly TrieEntry[]): PlacedNode[] {
   const nodes: PlacedNode[] = []
   const placed = (path: Uint8Array, item: RlpItem): RlpItem => {

@@ -1,12 +1,12 @@
-/** A verifier of proofs that shares no code with the prover. */
+/** Test helper: a Merkle proof verifier that shares no code with the prover. */
 import { keccak256 } from '#wasm/keccak.ts'
 import { decodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { assert } from '#lib/assert.ts'
 import { equalBytes } from '#lib/bytes.ts'
 
 /**
- * The value that the proof proves for the key, or undefined where it proves that the key is absent. Throws
- * where it proves neither.
+ * Verifies a proof and returns the key's value, or undefined if it proves the key absent. Throws if the proof
+ * is invalid.
  */
 export function readLeaf(
   root: Uint8Array,
@@ -18,13 +18,13 @@ export function readLeaf(
   const resolve = (reference: RlpItem): RlpItem => {
     if (!(reference instanceof Uint8Array)) return reference
     const node = proof[next++]
-    assert(node !== undefined, 'a proof has all the nodes that it needs')
-    assert(equalBytes(keccak256(node), reference), 'a node has the hash that its parent contains')
+    assert(node !== undefined, 'proof must contain every node on the path')
+    assert(equalBytes(keccak256(node), reference), 'node must match the hash in its parent')
     return decodeRlp(node)
   }
   let node = resolve(root)
   for (let depth = 0; ; ) {
-    assert(!(node instanceof Uint8Array), 'a node is a list')
+    assert(!(node instanceof Uint8Array), 'node must be an RLP list')
     if (node.length === 17) {
       const child = node[nibbles[depth++] as number] as RlpItem
       if (child instanceof Uint8Array && child.length === 0) return ended(undefined)
@@ -41,7 +41,7 @@ export function readLeaf(
   }
 
   function ended(value: Uint8Array | undefined): Uint8Array | undefined {
-    assert(next === proof.length, 'a proof has no more nodes than it needs')
+    assert(next === proof.length, 'proof must not contain extra nodes')
     return value
   }
 }

@@ -1,4 +1,4 @@
-/** The EtcdGateway port over HTTP or HTTPS. An answer is JSON, one document a line. */
+/** `EtcdGateway` over HTTP or HTTPS. Responses are newline-delimited JSON. */
 import { Agent as PlainAgent, type IncomingMessage, request as plainRequest } from 'node:http'
 import { Agent as SecureAgent, request as secureRequest } from 'node:https'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -7,7 +7,12 @@ import type { EtcdGateway } from '#control/etcd-gateway.ts'
 const SOCKETS_MAX = 256
 const DOCUMENT_BYTES_MAX = 16 * 1024 * 1024
 
-/** @param tls each as PEM. Without `ca` the system's authorities count. Undefined: plain HTTP */
+/**
+ * Creates an HTTP transport to etcd with a pool of keep-alive connections.
+ *
+ * @param tls PEM strings, or undefined for plain HTTP. Without `ca`, the system's certificate authorities are
+ *   trusted.
+ */
 export function createEtcdGateway(tls?: Record<'ca' | 'cert' | 'key', string | undefined>): EtcdGateway {
   const pool = { keepAlive: true, maxSockets: SOCKETS_MAX }
   const agent = tls === undefined ? new PlainAgent(pool) : new SecureAgent({ ...pool, ...tls })
@@ -23,7 +28,7 @@ export function createEtcdGateway(tls?: Record<'ca' | 'cert' | 'key', string | u
         yield* documentsOf(response.setEncoding('utf8'))
       } catch (cause) {
         if (cause instanceof Fault) throw cause
-        const why = signal.aborted ? 'no answer in time' : messageOf(cause)
+        const why = signal.aborted ? 'request timed out' : messageOf(cause)
         throw new Fault(
           'net/unreachable',
           `etcd at ${address} cannot be reached: ${why}`,
@@ -42,7 +47,7 @@ async function* documentsOf(pieces: AsyncIterable<string>): AsyncGenerator<unkno
     const [first, ...others] = piece.split('\n')
     begun += first
     if (begun.length > DOCUMENT_BYTES_MAX)
-      throw new Fault('net/response-too-large', `etcd answered with more than ${DOCUMENT_BYTES_MAX} bytes`)
+      throw new Fault('net/response-too-large', `etcd response exceeds ${DOCUMENT_BYTES_MAX} bytes`)
     for (const next of others) {
       yield JSON.parse(begun)
       begun = next

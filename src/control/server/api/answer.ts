@@ -1,4 +1,7 @@
-/** Answers one checked request, whichever way it came. */
+/**
+ * Request handler of the control store: dispatches a validated request from the `control` service or from
+ * HTTP.
+ */
 import { controlLimits, LONG_POLL_MS } from '#control/client/limits.ts'
 import { refusal, type Reply, type Request, tooMany } from '#control/client/requests.ts'
 import type { Driver } from '#control/server/member/driver.ts'
@@ -6,7 +9,7 @@ import type { Answer } from '#control/server/member/member.ts'
 import type { Store } from '#control/server/store/store.ts'
 import { handOver, seat, topologyOf } from './membership.ts'
 
-/** A member that is cut off sends its watchers away after this time. */
+/** A partitioned member rejects its watchers after this time. */
 const WATCHING = { read: { staleMs: LONG_POLL_MS / 2 } }
 
 export function answerRequest(
@@ -35,13 +38,13 @@ export function answerRequest(
       return writes.submit(request, answer)
     case 'members':
       return answer(topologyOf(member))
-    // A deposed leader must not report a goal as reached.
+    // Confirm leadership first: a deposed leader must not report a change as complete.
     case 'seat':
       return reads.when({}, () => answer(seat(member, request.seats)), answer)
     case 'transfer':
       return reads.when({}, () => answer(handOver(member, request.to)), answer)
     case 'snapshot':
-      return scope.spawn('answer an operator', async () => {
+      return scope.spawn('take a snapshot for an operator', async () => {
         const taking = keeper.snapshot()
         if (taking === undefined) return answer(refusal('control/busy', 'another snapshot is being written'))
         await taking
@@ -51,7 +54,7 @@ export function answerRequest(
     case 'chunk':
       return scope.spawn('read a snapshot', async () => {
         const chunk = await folder.snapshots.chunk(request.name, request.offset)
-        answer(chunk ?? refusal('control/too-old', 'the snapshot is not kept any more'))
+        answer(chunk ?? refusal('control/too-old', 'the snapshot is no longer available'))
       })
   }
 }

@@ -1,6 +1,7 @@
 /**
- * The control store for people: `POST /NAME` with a JSON object (docs/control.md). Any member answers. A follower
- * passes a write on to the leader, once: without a session a repeated write could take effect twice.
+ * HTTP API of the control store: `POST /NAME` with a JSON object (docs/control.md). Any member serves
+ * requests. A follower forwards a write to the leader without retrying, because a write without a session
+ * could take effect twice.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { controlLimits } from '#control/client/limits.ts'
@@ -46,13 +47,19 @@ const REFUSAL_STATUS: Record<string, number> = {
 }
 
 export interface HttpParts {
-  /** Each POST must carry it as a bearer token. */
+  /** Bearer token that every POST must carry. */
   readonly token: string | undefined
-  /** Called with the size of each request that has the token: its buffers will be garbage. */
+  /** Called with the size of each authorized request, whose buffers will become garbage. */
   readonly arrived: (bytes: number) => void
   readonly metrics: RenderMetrics
 }
 
+/**
+ * Creates a member's HTTP API.
+ *
+ * @returns `gate`, which checks authorization and the memory budget before a body is read, and `handle`,
+ *   which serves the request.
+ */
 export function createControlHttp(driver: Driver, parts: HttpParts): { gate: HttpGate; handle: HttpHandler } {
   const expected = parts.token === undefined ? undefined : keccak256(utf8(`Bearer ${parts.token}`))
   const busy = refused(BUSY)
@@ -61,9 +68,11 @@ export function createControlHttp(driver: Driver, parts: HttpParts): { gate: Htt
     const { authorization = '', origin } = head.headers
     const bytes = bytesOf(head)
     if (head.method !== 'GET' || bytes > REQUEST_BYTES) {
-      // A browser names the origin of each POST. No page that an operator visits may write here.
+      // Browsers send Origin with every POST. No web page that an operator visits may write here.
       if (origin !== undefined)
-        return refused(refusal('control/token', 'a web page may not ask: send no Origin'))
+        return refused(
+          refusal('control/token', 'requests from web pages are not allowed: omit the Origin header'),
+        )
       if (expected && !isSameProof(expected, keccak256(utf8(authorization))))
         return refused(
           refusal('control/token', 'send "Authorization: Bearer TOKEN" with the --control-token'),
@@ -74,7 +83,10 @@ export function createControlHttp(driver: Driver, parts: HttpParts): { gate: Htt
     heldBytes += bytes
     return undefined
   }
-  /** A long answer counts until its client has taken it. An answer to writes is never so long. */
+  /**
+   * Counts a large response against the memory budget until the client has read it. Responses to writes are
+   * never that large.
+   */
   const held = (response: HttpResponse<string>): HttpResponse => {
     const { length } = response.body
     if (length <= 4 * REQUEST_BYTES) return response
@@ -160,7 +172,7 @@ function responseOf(name: string, reply: Reply): HttpResponse<string> {
   if (!COMMANDS.includes(name)) return json(200, reply)
   const [outcome] = reply as readonly [Outcome]
   if (name === 'grant' && outcome.kind === 'done') return json(200, { ...outcome, lease: String(outcome.id) })
-  // The answer to each write. `JSON.stringify` would take a microsecond.
+  // Fast path for the response to every write. `JSON.stringify` would take a microsecond.
   if (outcome.kind === 'done' && outcome.id === undefined)
     return { status: 200, headers: JSON_TYPE, body: `{"kind":"done","revision":${outcome.revision}}\n` }
   return json(OUTCOME_STATUS[outcome.kind], outcome)

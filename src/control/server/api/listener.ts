@@ -1,4 +1,4 @@
-/** The door `control`: requests of clients, and messages from other members. */
+/** Listener of the `control` service: accepts requests from clients and Raft messages from other members. */
 import { controlLimits, QUEUED_BYTES_MAX } from '#control/client/limits.ts'
 import { checkRequest, refusal, type Reply } from '#control/client/requests.ts'
 import type { Caller, House } from '#net/handshake-machine.ts'
@@ -16,11 +16,15 @@ import { answerRequest } from './answer.ts'
 
 /** Large responses that clients have not read yet; above it the largest backlog is disconnected. */
 const UNREAD_BYTES_MAX = 8 * 1024 * 1024
-/** Clients cannot keep members out. */
+/** Connection slots reserved for members, so that clients cannot lock them out. */
 const PEER_PLACES = 4 * controlLimits.controlMembersMax.value
 const SHORT_BYTES_MAX = 8 * 1024
 
-/** @throws Fault door/open, net/port-in-use, net/refused */
+/**
+ * Starts listening for clients and other members.
+ *
+ * @throws Fault door/open, net/port-in-use, net/refused
+ */
 export function openDoor(driver: Driver, transport: Transport): Promise<Listener> {
   const { settings, folder, clock, random, log } = driver.member
   const house: House = {
@@ -55,7 +59,7 @@ export function openDoor(driver: Driver, transport: Transport): Promise<Listener
     }
     const request = checkRequest(content)
     if (request.kind === 'chunk' && peer === undefined)
-      throw new Fault('door/protocol', 'only members fetch snapshots')
+      throw new Fault('door/protocol', 'only members may fetch snapshots')
     answerRequest(driver, request, answer)
   }
   return listenAtDoor(settings.listen, house, {
@@ -76,19 +80,21 @@ function dropSlowest(callers: Set<Connection>): void {
 }
 
 /**
- * The id of a member that calls. Its name is its id and the identity of its journal. A call proves no right to that
- * id, so the journal is remembered only when this member dials (peers.ts).
+ * Returns the id of a connecting member, whose handshake name consists of its id and its journal's identity.
+ * An inbound connection does not prove ownership of the id, so a journal is recorded only when this member
+ * dials (peers.ts).
+ *
  * @throws Fault control/forgotten, door/protocol
  */
 function recognise({ folder, scope }: Member, { name, cluster }: Caller, connection: Connection): number {
   const { identity } = folder
   const [, digits, journal] = /^(\d{1,15}) ([0-9a-f]{32})$/.exec(name) ?? []
   if (journal === undefined || cluster === undefined)
-    throw new Fault('door/protocol', `"${name}" is no member of a control store`)
+    throw new Fault('door/protocol', `"${name}" is not a member of a control store`)
   const id = Number(digits)
   if (identity.store === undefined) {
     identity.store = cluster
-    scope.spawn('remember the store', () => folder.saveIdentity())
+    scope.spawn('save the store identity', () => folder.saveIdentity())
   }
   if ((identity.journals[id] ?? journal) === journal) return id
   const fault = forgotten(id)

@@ -1,6 +1,7 @@
 /**
- * An operator's requests. Each names a goal. The leader takes one step towards it and answers `control/busy`
- * until the goal is reached. So a request may be repeated, also at the next leader.
+ * Handles an operator's membership changes and leadership transfers. Each request states a target. The leader
+ * takes one step towards it and returns `control/busy` until it is reached, so a request is safe to repeat,
+ * even on the next leader.
  */
 import { controlLimits } from '#control/client/limits.ts'
 import { type Refusal, refusal, type SeatWish, type Topology } from '#control/client/requests.ts'
@@ -11,8 +12,8 @@ import { quotaOf } from '#control/server/member/writes.ts'
 import { entryData } from '#control/server/store/store.ts'
 
 /**
- * A learner that lacks at most this many entries may vote: it will not hold up commits for long (thesis
- * §4.2.1).
+ * A learner may be promoted once it lags by at most this many entries, because it will not delay commits for
+ * long (Raft thesis §4.2.1).
  */
 const LAG_ENTRIES_MAX = 16
 
@@ -66,19 +67,19 @@ export function handOver(member: Member, to: number): Topology | Refusal {
   if (raft.role.kind !== 'leader') return redirect(member)
   if (to === raft.leader) return topologyOf(member)
   if (seatOf(raft.membership, to) !== 'voter')
-    return wrong(`the member ${to} is no voter: see \`drover control members\``)
-  if (!isReady(member, to)) return notYet(`the member ${to} does not answer, or is behind`)
+    return wrong(`member ${to} is not a voter: see \`drover control members\``)
+  if (!isReady(member, to)) return notYet(`member ${to} is unresponsive or behind`)
   member.step({ kind: 'transfer', member: to })
-  return notYet(`the member ${to} has not taken over yet`)
+  return notYet(`leadership transfer to member ${to} is in progress`)
 }
 
 export function seat(member: Member, wishes: readonly SeatWish[]): Topology | Refusal {
   const { role, membership, log } = member.raft
   if (role.kind !== 'leader') return redirect(member)
   if (role.changeIndex > log.applied || membership.outgoing.length > 0)
-    return notYet('a change of members is under way')
+    return notYet('a membership change is in progress')
   const goal = changed(membership, { way: 'through', seats: wishes })
-  if (typeof goal === 'string') return wrong('the last voter cannot leave')
+  if (typeof goal === 'string') return wrong('cannot remove the last voter')
   const objection = objectionTo(wishes, { ...goal, outgoing: [] }, member)
   if (objection !== undefined) return wrong(objection)
   const open = wishes.filter(({ id, as }) => seatOf(membership, id) !== as)
@@ -92,10 +93,10 @@ export function seat(member: Member, wishes: readonly SeatWish[]): Topology | Re
   const late = open.find(({ id, as }) => as === 'voter' && !isReady(member, id))
   if (late !== undefined)
     return notYet(
-      `the member ${late.id} stays a learner until it answers and has the log: start it, and ask again`,
+      `member ${late.id} remains a learner until it responds and has caught up: start it and try again`,
     )
   if (reachedByQuorum(goal, (id) => Number(isReady(member, id))) === 0)
-    return notYet('too few of the remaining voters answer: remove dead members first')
+    return notYet('too few of the remaining voters are responsive: remove dead members first')
   const successor = goal.voters.includes(member.settings.id)
     ? undefined
     : membership.voters.find((id) => goal.voters.includes(id) && isReady(member, id))
@@ -110,17 +111,17 @@ function objectionTo(
   const membersMax = controlLimits.controlMembersMax.value
   const present = new Set([...membersOf(raft.membership), ...membersOf(goal)])
   if (present.size > membersMax) return `a store has at most ${membersMax} members`
-  if (new Set(wishes.map(({ id }) => id)).size < wishes.length) return 'a member is named twice'
+  if (new Set(wishes.map(({ id }) => id)).size < wishes.length) return 'a member is listed twice'
   for (const { id, as, address } of wishes) {
     const known = store.addresses.get(id)
     if (known === undefined) {
       if (as === 'removed' || address === undefined) return `there is no member ${id}`
       const owner = membersOf(goal).find((other) => store.addresses.get(other) === address)
-      if (owner !== undefined) return `${address} is the address of the member ${owner}`
+      if (owner !== undefined) return `${address} is already the address of member ${owner}`
     } else if (as !== 'removed' && seatOf(raft.membership, id) === 'removed')
-      return `the id ${id} has been used before: take a new one`
+      return `id ${id} has been used before: choose a new one`
     else if ((address ?? known) !== known)
-      return `the member ${id} has the address ${known}: a new address needs a new id`
+      return `member ${id} has the address ${known}: a new address needs a new id`
   }
   return undefined
 }
@@ -135,5 +136,5 @@ function change(member: Member, wishes: readonly SeatWish[]): Refusal {
     change: { way: seats.length > 1 ? 'through' : 'direct', seats },
   })
   member.wake()
-  return notYet('a change of members has begun')
+  return notYet('membership change started')
 }

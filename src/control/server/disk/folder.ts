@@ -1,7 +1,7 @@
 /**
- * Opens the folder of a member, or creates it. The file `member` says whose folder it is, and with which
- * journal each member was first seen. A member that returns with another journal has forgotten its votes and
- * entries.
+ * Opens or creates a member's data directory. The file `member` records which member owns the directory, and
+ * the journal with which each member was first seen. A member that returns with a different journal has lost
+ * its votes and entries.
  */
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -17,7 +17,10 @@ const MEMBER = 'member'
 
 export interface Identity {
   readonly id: number
-  /** Made from the list of founders. A member that joins takes it from the first member that calls. */
+  /**
+   * Identity of the store, derived from the initial members. A joining member adopts it from the first member
+   * that connects.
+   */
   store: string | undefined
   readonly journals: Record<number, string>
 }
@@ -29,7 +32,11 @@ export interface Folder {
   saveIdentity(): Promise<void>
 }
 
-/** @throws Fault options/control, control/damaged, disk/* */
+/**
+ * Opens the data directory, initializing it on first start, and loads the persisted Raft state.
+ *
+ * @throws Fault options/control, control/damaged, disk/*
+ */
 export async function openFolder(
   settings: MemberSettings,
   parts: DiskParts,
@@ -40,7 +47,7 @@ export async function openFolder(
   if (identity.id !== id)
     throw new Fault(
       'options/control',
-      `this folder belongs to the member ${identity.id}, not ${id}: check --control-id and --control-datadir`,
+      `this data directory belongs to member ${identity.id}, not ${id}: check --control-id and --control-datadir`,
     )
   const manifest = (await readSmallFile(MANIFEST, parts)) as Manifest | undefined
   if (manifest === undefined) throw damaged('the manifest is missing')
@@ -67,7 +74,7 @@ async function found({ id, founders }: MemberSettings, parts: DiskParts): Promis
   if ((await parts.disk.list()).some((name) => name.endsWith('.log')))
     throw new Fault(
       'options/control',
-      'this folder holds a log, but no file "member": give --control-datadir an empty folder',
+      'this data directory has a log but no "member" file: point --control-datadir at an empty directory',
     )
   const addresses = founders.some((founder) => founder.id === id)
     ? founders.toSorted((a, b) => a.id - b.id)
@@ -82,7 +89,10 @@ async function found({ id, founders }: MemberSettings, parts: DiskParts): Promis
   return identity
 }
 
-/** Founders begin above index 0. So each member that joins needs a snapshot, which tells it the membership. */
+/**
+ * Returns the manifest of a new member. Initial members start above index 0, so every member that joins later
+ * needs a snapshot, from which it learns the membership.
+ */
 export function firstManifest(founders: readonly MemberAddress[]): Manifest {
   const index = Math.min(founders.length, 1)
   const membership = { ...NO_MEMBERS, voters: founders.map(({ id }) => id) }

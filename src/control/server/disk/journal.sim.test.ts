@@ -13,7 +13,7 @@ const record = (term: number, ...indexes: number[]): JournalRecord => ({
 const ids = ({ entries }: JournalRecord): string =>
   entries.map(({ term, index }) => `${term}/${index}`).join(' ')
 
-test('a later entry of an index replaces it and all after it', async (t) => {
+test('replay lets a later entry replace the one at its index and all after it', async (t) => {
   const parts = stage(t).newDisk()
   const { journal } = await open(parts)
   await journal.write(record(1, 1, 2, 3, 4))
@@ -22,7 +22,7 @@ test('a later entry of an index replaces it and all after it', async (t) => {
   assert.equal(ids(await open(parts, 2, 2)), '')
 })
 
-test('the vote outlives the segments that a snapshot covers', async (t) => {
+test('trim keeps the vote when it drops the segments that a snapshot covers', async (t) => {
   const parts = stage(t).newDisk()
   const { journal } = await open(parts)
   for (let index = 1; index <= 20; index++) await journal.write(record(1, index))
@@ -31,7 +31,7 @@ test('the vote outlives the segments that a snapshot covers', async (t) => {
   assert.deepEqual((await open(parts, 20, 1)).hardState, record(1).hardState)
 })
 
-test("a crash right after the manifest of a leader's snapshot drops the old branch, and only once", async (t) => {
+test('replay drops the old branch exactly once after a crash during snapshot installation', async (t) => {
   const parts = stage(t).newDisk()
   await (await open(parts)).journal.write(record(1, 1, 2, 3, 4))
   const again = await open(parts, 2, 5)
@@ -40,7 +40,7 @@ test("a crash right after the manifest of a leader's snapshot drops the old bran
   assert.equal(ids(await open(parts, 2, 5)), '5/3')
 })
 
-test('a torn tail is cut, and damage before a synced record is refused', async (t) => {
+test('openJournal truncates a torn tail but rejects corruption before a synced record', async (t) => {
   const parts = stage(t).newDisk()
   const { journal } = await open(parts)
   for (const index of [1, 2, 3]) await journal.write(record(1, index))
@@ -51,7 +51,7 @@ test('a torn tail is cut, and damage before a synced record is refused', async (
   await assert.rejects(open(parts), { code: 'control/damaged' })
 })
 
-test('a failed sync closes the log, and its record is gone', async (t) => {
+test('a failed sync closes the journal and discards the record', async (t) => {
   const parts = stage(t).newDisk()
   const { journal } = await open(parts)
   parts.hardware.faults.failSync = 1

@@ -1,6 +1,7 @@
 /**
- * Raft's log as a journal on the log in segments. Nothing is overwritten: a later entry of an index replaces that
- * entry and all after it. Each record begins with the hard state, so each segment does, and old segments can go.
+ * Raft's write-ahead log, stored in a segmented log. It is append-only: a later entry replaces the one at its
+ * index and all after it. Every record, and thus every segment, begins with the hard state, so old segments
+ * can be deleted.
  */
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -23,7 +24,12 @@ export interface JournalRecord {
   readonly entries: readonly Entry[]
 }
 
-/** Also gives the hard state and the entries after the snapshot. @throws Fault control/damaged, disk/* */
+/**
+ * Opens and replays the journal.
+ *
+ * @returns the journal, the hard state and the entries after the snapshot.
+ * @throws Fault control/damaged, disk/*
+ */
 export async function openJournal(
   options: SegmentedLogOptions & { readonly snapshot: EntryId },
   parts: DiskParts,
@@ -50,7 +56,7 @@ export class Journal {
     this.log = log
   }
 
-  /** Resolves when the record is durable. @throws Fault disk/* */
+  /** Appends a record and resolves when it is durable. @throws Fault disk/* */
   async write(record: JournalRecord): Promise<void> {
     const { entries, lines } = withoutData(record.entries)
     const text = [JSON.stringify({ ...record, entries }), ...lines].join('\n')
@@ -73,15 +79,16 @@ export class Journal {
       if (record.isRestart) [entries.length, isOtherBranch] = [0, false]
       for (const entry of record.entries) {
         const place = entry.index - snapshot.index - 1
-        if (place > entries.length) throw damaged(`the journal lacks the entry ${entry.index - 1}`)
+        if (place > entries.length) throw damaged(`the journal is missing entry ${entry.index - 1}`)
         entries.length = Math.max(place, 0)
         if (place >= 0) entries.push(entry)
         else isOtherBranch = entry.index === snapshot.index && entry.term !== snapshot.term
       }
     }
     if (hardState.commit > snapshot.index + entries.length)
-      throw damaged('the journal lacks committed entries')
-    // Both happen after a crash between the manifest of a leader's snapshot and the record that follows it.
+      throw damaged('the journal is missing committed entries')
+    // Both cases below follow a crash between writing the manifest of a leader's snapshot and the next
+    // journal record.
     if (hardState.term < snapshot.term) hardState = { ...hardState, term: snapshot.term, vote: NO_MEMBER }
     if (!isOtherBranch) return { hardState, entries }
     await this.write({ hardState, isRestart: true, entries: [] })

@@ -1,4 +1,7 @@
-/** A small JSON file that is replaced atomically. Its first line holds the version of the folder's format and a CRC-32C. */
+/**
+ * Small JSON metadata files that are replaced atomically. The first line holds the data directory's format
+ * version and a CRC-32C of the content.
+ */
 import { concatBytes, equalBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -22,7 +25,7 @@ export function writeSmallFile(name: string, content: object, { disk, checksum }
   return disk.replace(name, sealed(utf8(JSON.stringify(content)), checksum))
 }
 
-/** @throws Fault control/damaged */
+/** Reads and verifies a file. Returns undefined if it does not exist. @throws Fault control/damaged */
 export async function readSmallFile(name: string, { disk, checksum }: DiskParts): Promise<unknown> {
   const bytes = await disk.readAll(name)
   if (bytes === undefined) return undefined
@@ -37,7 +40,7 @@ function sealed(body: Uint8Array, checksum: Checksum): Uint8Array {
 }
 
 export const REPLACE_MEMBER =
-  'Start a member with a new id on an empty folder, and run `drover control add ID=ADDRESS --replace OLD`'
+  'Start a member with a new id on an empty directory, and run `drover control add ID=ADDRESS --replace OLD`'
 
 export function damaged(what: string, cause?: unknown): Fault {
   return new Fault('control/damaged', `${what}. ${REPLACE_MEMBER}`, {}, { cause })

@@ -1,6 +1,6 @@
 /**
- * A file of a snapshot is a row of chunks. A chunk is written, read and sent as a whole, and nothing holds more
- * than one in memory. All numbers are little-endian.
+ * File format of control store snapshots: a sequence of chunks. A chunk is the unit of writing, reading and
+ * transfer, and only one is held in memory at a time. All integers are little-endian.
  *   chunk: u32 length | u32 CRC-32C of the rows, seeded with the chunk's offset | rows
  *   row:   u8 table | u32 length, key | u32 length, value | u64 revision (0: deleted) | u64 lease
  */
@@ -10,10 +10,15 @@ import { type Row, rowBytes } from '#control/server/store/table.ts'
 import { LinkReader, LinkWriter } from '#link/codec/bytes.ts'
 
 export const CHUNK_HEAD_BYTES = 8
-/** More than a full chunk and the longest row. */
+/** Upper bound on a chunk: more than a full chunk plus the longest row. */
 const CHUNK_BYTES_MAX = 1024 * 1024
 
-/** @param tables the rows of each table @param chunkBytes a chunk ends with the row that reaches this size */
+/**
+ * Encodes rows as chunks.
+ *
+ * @param tables the rows of each table
+ * @param chunkBytes a chunk ends with the row that reaches this size
+ */
 export function* encodeChunks(
   tables: readonly (readonly Row[])[],
   chunkBytes: number,
@@ -51,7 +56,7 @@ export function* rowsOf(chunk: Uint8Array): Generator<[table: number, Row]> {
     ]
 }
 
-/** Undefined if no whole, undamaged chunk begins. */
+/** Reads the chunk at `offset`. Returns undefined unless a complete, valid chunk starts there. */
 export async function readChunk(
   file: DiskFile,
   offset: number,

@@ -10,7 +10,7 @@ import { MANIFEST, nextKind, Snapshots } from './snapshots.ts'
 
 const FIRST = firstManifest([{ id: 1, address: 'a:1' }])
 
-/** A member's store and folder, with a full snapshot of 20 keys. */
+/** Creates a member's store and data directory, with a full snapshot of 20 keys. */
 async function memberIn(t: TestContext, value = 'ü') {
   const parts = stage(t, value.length).newDisk()
   const [store, snapshots] = [new Store(FIRST), new Snapshots(FIRST, 200, parts)]
@@ -44,7 +44,7 @@ async function memberIn(t: TestContext, value = 'ü') {
   }
 }
 
-test('increments end at half of the full file, not at twice its size', () => {
+test('nextKind limits increments to half of the full file, not twice its size', () => {
   const files = [1_000, 300].map((bytes) => ({ name: '', bytes }))
   assert.deepEqual(
     [200, 201].map((changed) => nextKind(files, { changed, live: 5_000 })),
@@ -52,7 +52,7 @@ test('increments end at half of the full file, not at twice its size', () => {
   )
 })
 
-test('a restore gives the state and reads at most 1.5 times the live data, and no other file stays', async (t) => {
+test('restore rebuilds the state from at most 1.5 times the live data, and no unused file remains', async (t) => {
   const { put, take, snapshots, store, disk, random, rows, restored } = await memberIn(t)
   const lengths = new Set<number>()
   for (let round = 0; round < 150; round++) {
@@ -68,7 +68,7 @@ test('a restore gives the state and reads at most 1.5 times the live data, and n
   assert.ok(lengths.has(1) && lengths.has(3))
 })
 
-test('a snapshot holds the state, index and term of its beginning, while writes go on', async (t) => {
+test('a snapshot captures the state, index and term at its start while writes continue', async (t) => {
   const member = await memberIn(t)
   member.put(1, 'before')
   const [before, taking] = [member.rows(), member.take()]
@@ -84,7 +84,7 @@ test('a snapshot holds the state, index and term of its beginning, while writes 
   assert.deepEqual(await member.restored(), member.rows())
 })
 
-test('an old increment that could not be removed is never restored over a newer full file', async (t) => {
+test('restore ignores a leftover increment that is older than the full file', async (t) => {
   const { put, take, disk, rows, restored } = await memberIn(t)
   disk.remove = () => Promise.reject(new Error('in use'))
   put(1, 'old')
@@ -95,7 +95,7 @@ test('an old increment that could not be removed is never restored over a newer 
   assert.deepEqual(await restored(), rows())
 })
 
-test('a lent snapshot outlives a newer one, for a while', async (t) => {
+test('a pinned snapshot is kept for a while after a newer one replaces it', async (t) => {
   const { put, take, snapshots, full, clock, disk } = await memberIn(t)
   snapshots.lend()
   for (const isKept of [true, false]) {
@@ -106,7 +106,7 @@ test('a lent snapshot outlives a newer one, for a while', async (t) => {
   }
 })
 
-test('a transfer resumes after a cut at any byte, and the old snapshot stands until its end', async (t) => {
+test('fetch resumes after an interruption at any byte, and the old snapshot stays valid until it completes', async (t) => {
   const [leader, follower] = [await memberIn(t), await memberIn(t, 'old')]
   const manifest = leader.snapshots.lend()
   await follower.snapshots.fetch(manifest, leader.give)
@@ -123,7 +123,7 @@ test('a transfer resumes after a cut at any byte, and the old snapshot stands un
   assert.deepEqual(await follower.restored(), leader.rows())
 })
 
-test('a chunk from another place, a changed byte and a short file are refused', async (t) => {
+test('a misplaced chunk, a corrupted byte and a truncated file are rejected', async (t) => {
   const [leader, follower] = [await memberIn(t), await memberIn(t, 'old')]
   await assert.rejects(
     follower.snapshots.fetch(leader.snapshots.lend(), (name) => leader.give(name, 0)),
@@ -141,7 +141,7 @@ test('a chunk from another place, a changed byte and a short file are refused', 
   }
 })
 
-test('a chunk is read beyond 4 GiB', async (t) => {
+test('readChunk reads at offsets beyond 4 GiB', async (t) => {
   const { disk, checksum } = stage(t).newDisk()
   const [chunk = new Uint8Array()] = encodeChunks(
     [[{ key: 'k', value: '', revision: 1, lease: 0 }]],
@@ -152,7 +152,7 @@ test('a chunk is read beyond 4 GiB', async (t) => {
   assert.deepEqual(await readChunk({ ...(await disk.open('far')), read }, 2 ** 32, checksum), chunk)
 })
 
-test("a leader's manifest cannot name a file outside the folder", () => {
+test('decodePeerMessage rejects a manifest that names a file outside the data directory', () => {
   const message = { from: 1, to: 2, term: 1, body: { kind: 'snapshot', mark: FIRST.mark } }
   const read = (name: string) =>
     readLetter({ id: 0, content: { message, manifest: { ...FIRST, files: [{ name, bytes: 1 }] } } }, 1)
@@ -162,7 +162,7 @@ test("a leader's manifest cannot name a file outside the folder", () => {
     assert.throws(() => read(name), { code: 'door/protocol' })
 })
 
-test('a snapshot that finds the disk full leaves no file behind', async (t) => {
+test('a snapshot that fails on a full disk leaves no file behind', async (t) => {
   const { put, take, disk, hardware } = await memberIn(t)
   const before = await disk.list()
   for (let key = 0; key < 20; key++) put(key, 'changed')

@@ -1,7 +1,10 @@
 /**
- * The snapshot of a member: a full file, increments, and a manifest that lists them. New files are synced, then
- * the manifest is replaced, then old files go. So a crash at any point leaves the old snapshot or the new one.
- * The caller runs one of `take`, `fetch` and `adopt` at a time.
+ * Creates, restores and transfers a member's snapshot, which consists of a full file, increments and a
+ * manifest that lists them.
+ *
+ * New files are synced first, then the manifest is replaced, then old files are deleted. A crash at any point
+ * therefore leaves either the old snapshot or the new one. The caller must not run `create`, `fetch` and
+ * `adopt` concurrently.
  */
 import { toHex } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -18,13 +21,14 @@ const SNAPSHOT_GRACE_MS = 10_000
 /** Files of an incremental snapshot; at this limit the next snapshot is a full one. */
 const SNAPSHOT_FILES_MAX = 64
 export const MANIFEST = 'manifest'
-/** One sync of a whole large file would hold up the journal's syncs on the same disk. */
+/** Syncing a large file all at once would delay the journal's syncs on the same disk. */
 const SYNC_EVERY_CHUNKS = 64
 const RESTORE_SHARE_MAX = 1.5
 
 /**
- * Increments may reach half of the full file. That alone does not bound a restore after many deletions,
- * so all files together also stay within 1.5 times the live data.
+ * Chooses between a full and an incremental snapshot. Increments may add up to half of the full file. That
+ * alone does not bound a restore after many deletions, so all files together must also stay within 1.5 times
+ * the live data.
  */
 export function nextKind(
   files: readonly SnapshotFile[],
@@ -49,7 +53,7 @@ export class Snapshots {
     this.#parts = parts
   }
 
-  /** Fills an empty store. @throws Fault control/damaged, disk/* */
+  /** Loads the snapshot into an empty store. @throws Fault control/damaged, disk/* */
   async restore(store: Store): Promise<void> {
     for (const { name, bytes } of this.manifest.files) {
       const end = await this.#scan(name, (chunk) => {
@@ -59,16 +63,20 @@ export class Snapshots {
     }
   }
 
-  /** Writes the store as it is at the call. The store may change at once. @throws Fault disk/* */
+  /**
+   * Writes a snapshot of the store as of this call. The store may be modified right away.
+   *
+   * @throws Fault disk/*
+   */
   async take(store: Store, mark: SnapshotMark): Promise<void> {
     const { revision, tables } = store
     const addresses = [...store.addresses].map(([id, address]) => ({ id, address }))
     const kind = nextKind(this.manifest.files, this.#sizesOf(tables))
     const rows = tables.map((table) => [...(kind === 'full' ? table.rows : table.changed).values()])
     for (const table of tables) table.changed.clear()
-    // Random, because a member holds files of other members too.
+    // The name has a random part, because a member also holds files from other members.
     const name = `snapshot-${mark.index}-${toHex(this.#parts.random.bytes(8)).slice(2)}.${kind}`
-    // The file of a killed or failed run would keep a full disk full.
+    // A file left by a killed or failed run would keep a full disk full.
     await this.#sweep([])
     const chunks = encodeChunks(rows, this.#chunkBytes, this.#parts.checksum)
     const bytes = await this.#write(name, 0, chunks).catch(async (thrown: unknown) => {
@@ -80,8 +88,8 @@ export class Snapshots {
   }
 
   /**
-   * Copies another member's files. Whole chunks that are here already, also from an earlier run, are not
-   * asked for.
+   * Downloads another member's snapshot files. Complete chunks that are already on disk, even from an earlier
+   * run, are not requested again.
    */
   async fetch(
     { files }: Manifest,
@@ -104,7 +112,7 @@ export class Snapshots {
     }
   }
 
-  /** Makes written files the snapshot. @throws Fault disk/* */
+  /** Makes files that were already written the current snapshot. @throws Fault disk/* */
   async adopt(manifest: Manifest): Promise<void> {
     await this.#parts.disk.syncNames()
     await writeSmallFile(MANIFEST, manifest, this.#parts)
@@ -112,7 +120,10 @@ export class Snapshots {
     await this.#sweep([])
   }
 
-  /** True after deletions, which free much and write little log. One chunk more is not worth a snapshot. */
+  /**
+   * Checks whether the files are much larger than the live data, as happens after deletions, which free a lot
+   * of space but write little log. An excess of one chunk is not worth a snapshot.
+   */
   isBloated({ tables }: Store): boolean {
     return totalBytes(this.manifest.files) > RESTORE_SHARE_MAX * totalBytes(tables) + this.#chunkBytes
   }
@@ -122,7 +133,12 @@ export class Snapshots {
     return manifest
   }
 
-  /** Undefined if the file is not lent, or the offset is wrong. @throws Fault control/damaged, so that a member with a sound disk leads */
+  /**
+   * Reads one chunk for a member that is fetching a snapshot.
+   *
+   * @returns undefined if the file is not pinned or the offset is invalid.
+   * @throws Fault control/damaged, so that a member with a healthy disk takes over as leader
+   */
   async chunk(name: string, offset: number): Promise<Uint8Array | undefined> {
     const lent = [...this.#lent.keys()].filter(({ files }) => files.some((file) => file.name === name))
     for (const manifest of lent) this.lend(manifest)
@@ -141,7 +157,7 @@ export class Snapshots {
     return { changed, live: totalBytes(tables) }
   }
 
-  /** Gives the end of the last good chunk. */
+  /** Passes each valid chunk of a file to `onChunk`, and returns the offset after the last one. */
   #scan(name: string, take: (chunk: Uint8Array) => void): Promise<number> {
     return this.#using(name, async (file) => {
       for (let offset = 0; ; ) {
@@ -183,7 +199,7 @@ export class Snapshots {
       await disk
         .remove(name)
         .catch((thrown: unknown) =>
-          log.warn('an old snapshot stays for now', { name, error: messageOf(thrown) }),
+          log.warn('cannot delete old snapshot file, will retry later', { name, error: messageOf(thrown) }),
         )
     }
   }

@@ -1,6 +1,6 @@
 /**
- * Drives the machine: ticks and messages go in, and each record of effects is carried out in the order of its
- * fields.
+ * Raft driver: feeds ticks and messages into the state machine, and executes each batch of effects in the
+ * order of its fields.
  */
 import { Fault } from '#lib/fault.ts'
 import type { Timer } from '#io/clock.ts'
@@ -22,13 +22,13 @@ const ELECTION_BACKOFF_MAX_PERCENT = 3_200
 const PROBE_ELECTIONS = 10
 const OFFER_ELECTIONS = 2
 const STUCK_ELECTIONS_MAX = 4
-/** Votes split on fast disks too, so the first elections keep the usual timeout. */
+/** Split votes happen on fast disks too, so the first elections keep the normal timeout. */
 const PROMPT_TERMS = 2
 
 export const forgotten = (id: number): Fault =>
   new Fault(
     'control/forgotten',
-    `the member ${id} has lost data that it had stored, and must not vote again. ${REPLACE_MEMBER}`,
+    `member ${id} has lost data that it had stored, and must not vote again. ${REPLACE_MEMBER}`,
   )
 
 export class Driver {
@@ -40,9 +40,9 @@ export class Driver {
   readonly watches: Watches
   #isAwake = false
   #ticks = 0
-  /** Since this leader last applied an entry, while it waits for its own disk. */
+  /** Ticks since this leader last applied an entry, counted while it waits for its own disk. */
   #stuckTicks = 0
-  /** Terms that this member has entered since it last knew a leader. */
+  /** Number of terms that this member has entered since it last had a leader. */
   #leaderlessTerms = 0
   #timer: Timer | undefined
   #seen = { term: 0, leader: NO_MEMBER }
@@ -77,7 +77,7 @@ export class Driver {
   receive({ message, address, manifest }: Letter): void {
     const { raft, settings } = this.member
     const { from, to, term, body } = message
-    // A new member may stand at the address of an old one.
+    // A new member may have taken over the address of an old one.
     if (to !== settings.id) return
     if (address !== undefined) this.peers.introduced.set(from, address)
     this.#guarded(() => {
@@ -124,13 +124,13 @@ export class Driver {
     if (leader !== NO_MEMBER) this.#leaderlessTerms = 0
     else if (term !== this.#seen.term) this.#leaderlessTerms++
     this.#seen = { term, leader }
-    if (leader !== NO_MEMBER) this.member.log.info('the control store has a leader', { leader, term })
+    if (leader !== NO_MEMBER) this.member.log.info('control store leader elected', { leader, term })
     this.#abandon()
   }
 
   #tellSeat(): void {
     const { raft, log, settings } = this.member
-    log.info('the members of the control store have changed', {
+    log.info('control store membership changed', {
       thisMember: seatOf(raft.membership, settings.id),
     })
   }
@@ -142,8 +142,8 @@ export class Driver {
   }
 
   /**
-   * Leases rely on a minimum time between ticks. So missed ticks are skipped, and an early timer is set
-   * again.
+   * Schedules the next tick. Leases rely on a minimum time between ticks, so missed ticks are skipped and a
+   * timer that fires early is set again.
    */
   #tickAt(dueMs: number): void {
     const { clock, settings } = this.member
@@ -168,21 +168,26 @@ export class Driver {
     this.reads.expire(nowMs)
     this.watches.advance(nowMs)
     if (elections % PROBE_ELECTIONS === 1) this.peers.probe(PROBE_ELECTIONS * settings.electionMs)
-    // A leader does not learn that a transfer broke off. It offers again, and a member that still fetches ignores that.
+    // The leader is not notified when a snapshot transfer fails, so it repeats the offer. A member that is
+    // still fetching ignores it.
     if (elections % OFFER_ELECTIONS === 0 && raft.role.kind === 'leader')
       for (const member of raft.role.progress.keys()) step({ kind: 'snapshotFailed', member })
   }
 
   /**
-   * A vote needs a sync, which may take longer than the election timeout. So the machine gets fewer ticks after
-   * each failed election. Voters back off too, or they would depose the candidate that they are voting for.
+   * Returns the factor by which ticks are slowed down. A vote needs a sync, which may take longer than the
+   * election timeout, so Raft gets fewer ticks after each failed election. Voters back off too, or they would
+   * depose the candidate that they are voting for.
    */
   #backOff(): number {
     const doublings = Math.max(0, this.#leaderlessTerms - PROMPT_TERMS)
     return Math.min(2 ** doublings, ELECTION_BACKOFF_MAX_PERCENT / 100)
   }
 
-  /** A leader with a hung disk still sends heartbeats, so no follower would replace it. */
+  /**
+   * Transfers leadership if the disk hangs. Such a leader still sends heartbeats, so no follower would
+   * replace it.
+   */
   #handOverIfStuck(): void {
     const {
       raft: { role, log, membership },
@@ -201,7 +206,7 @@ export class Driver {
     if (member !== undefined) step({ kind: 'transfer', member })
   }
 
-  /** A failure ends the scope, and nothing runs after that. */
+  /** Runs `work` unless the member has stopped. An exception fails the scope, and nothing runs after that. */
   #guarded(work: () => void): void {
     const { scope } = this.member
     try {

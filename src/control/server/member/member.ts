@@ -1,4 +1,7 @@
-/** What the parts of a running member share. `driver.ts` owns it. */
+/**
+ * State and helpers shared by the components of a running control store member. The driver (`driver.ts`) owns
+ * the state.
+ */
 import { type Refusal, refusal, type Reply } from '#control/client/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -16,23 +19,27 @@ const LOW_MEMORY_PERCENT = 5
 export interface Member {
   readonly settings: MemberSettings
   readonly raft: Raft
-  /** At `raft.log.applied`, unless `raft.isInstalling`. */
+  /** Reflects the log up to `raft.log.applied`, unless `raft.isInstalling`. */
   store: Store
   readonly folder: Folder
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
   readonly scope: Scope
-  /** Runs `work` when the event loop has read all its sockets, so that their requests share messages and syncs. */
+  /**
+   * Runs `work` after the event loop has polled all sockets, so that their requests share messages and syncs.
+   */
   afterTurn(work: () => void): void
   isShortOfMemory(): boolean
-  /** Steps the machine and wakes the driver. */
+  /** Passes an event to Raft and wakes the driver. */
   step(event: RaftEvent): void
-  /** The driver runs once after the current turn, however often it is woken. */
+  /**
+   * Schedules the driver to run once after the current event loop iteration, however often this is called.
+   */
   wake(): void
 }
 
-/** Called once for each request, at once or later. */
+/** Callback that sends the reply to a request. It is called exactly once, synchronously or later. */
 export type Answer = (reply: Reply) => void
 
 export const BUSY = refusal('control/busy', 'the control store is overloaded: try again')
@@ -40,13 +47,15 @@ export const BUSY = refusal('control/busy', 'the control store is overloaded: tr
 export function redirect({ raft, store }: Member): Refusal {
   const leader = raft.role.kind === 'leader' ? undefined : store.addresses.get(raft.leader)
   const why =
-    leader === undefined ? 'knows no leader: more than half of the voters must run' : `follows ${leader}`
-  return refusal('control/no-leader', `the member ${raft.options.id} ${why}`, leader)
+    leader === undefined
+      ? 'has no leader: more than half of the voters must be running'
+      : `is a follower: the leader is ${leader}`
+  return refusal('control/no-leader', `member ${raft.options.id} ${why}`, leader)
 }
 
 /**
- * The current value of a limit. Low memory reduces it, but not to 0. The allocator keeps freed memory, so a
- * member that refused everything might never look healthy again.
+ * Returns the current value of a limit, which is reduced under memory pressure. It never drops to 0: the
+ * allocator keeps freed memory, so a member that rejected everything might never look healthy again.
  */
 export function allowed(member: Member, limit: number): number {
   const percent = member.isShortOfMemory() ? LOW_MEMORY_PERCENT : 100

@@ -1,6 +1,6 @@
 /**
- * A member's connections to the others. Each member dials each other one, and sends only on the connection
- * that it has dialled.
+ * Outbound connections from a control store member to its peers. Every member dials every other one, and
+ * sends only on the connections that it has dialled.
  */
 import { Lines } from '#control/client/connections.ts'
 import type { Host } from '#net/handshake-machine.ts'
@@ -19,14 +19,17 @@ const KNOWN_MEMBERS_MAX = 1_024
 export class Peers {
   readonly lines: Lines
   /**
-   * The addresses that callers gave for themselves. A member that is behind does not know the address of a
-   * new leader from its store.
+   * Addresses that peers advertised for themselves. A lagging member does not find a new leader's address in
+   * its store.
    */
   readonly introduced = new Map<number, string>()
   readonly #member: Member
   readonly #outbox: Message[] = []
   readonly #down = new Set<string>()
-  /** By the address of each open line. A line may be older than the member: it can take another one's address. */
+  /**
+   * Handshake results by the address of each open connection. A connection may predate its member, because a
+   * new member can take over an old one's address.
+   */
   readonly #hosts = new Map<string, Host>()
 
   constructor(member: Member, transport: Transport) {
@@ -54,7 +57,7 @@ export class Peers {
     return this.#member.store.addresses.get(id) ?? this.introduced.get(id)
   }
 
-  /** Messages to other members wait for `flush`. */
+  /** Queues messages to other members until `flush`. Messages to this member are delivered immediately. */
   send(messages: readonly Message[]): void {
     const { settings, step } = this.#member
     for (const message of messages)
@@ -62,7 +65,10 @@ export class Peers {
       else this.#outbox.push(message)
   }
 
-  /** Followers then work while a leader answers its clients, which takes milliseconds. */
+  /**
+   * Sends the queued messages now, so that followers work while the leader responds to its clients, which
+   * takes milliseconds.
+   */
   flush(): void {
     if (this.#outbox.length === 0) return
     for (const message of withoutSuperseded(this.#outbox.splice(0))) {
@@ -73,7 +79,10 @@ export class Peers {
     this.lines.flush()
   }
 
-  /** Closes connections that are silently dead, and keeps those between followers ready for an election. */
+  /**
+   * Probes all peers. This closes connections that have died silently, and keeps those between followers
+   * ready for an election.
+   */
   probe(timeoutMs: number): void {
     const { log, scope } = this.#member
     for (const [id, address] of this.#others()) {
@@ -81,12 +90,11 @@ export class Peers {
       scope.spawn('probe a member', async () => {
         try {
           await this.lines.ask(address, { kind: 'members' }, timeoutMs)
-          if (this.#down.delete(address))
-            log.info('a member of the control store answers again', { id, address })
+          if (this.#down.delete(address)) log.info('control store member is reachable again', { id, address })
         } catch (thrown) {
           if (!(thrown instanceof Fault) || scope.signal.aborted) throw thrown
           if (!this.#down.has(address))
-            log.warn('a member of the control store does not answer', { id, error: thrown.message })
+            log.warn('control store member is unreachable', { id, error: thrown.message })
           this.#down.add(address)
         }
       })
@@ -108,9 +116,11 @@ export class Peers {
   }
 
   /**
-   * Notes the journal of the process at a member's address, before it gets a vote or an entry. A second process with
-   * that id listens elsewhere, so it gets neither, and cannot take the first one's place.
-   * @returns false if there is no room for another member, which then gets no messages
+   * Records the journal identity of the process at a member's address, before that process is sent a vote or
+   * an entry. A second process with the same id listens elsewhere, so it receives neither and cannot replace
+   * the first.
+   *
+   * @returns false if the limit of known members is reached, in which case the member is sent no messages.
    */
   #remember(id: number): boolean {
     const { folder, scope } = this.#member
@@ -120,14 +130,14 @@ export class Peers {
     const host = this.#hosts.get(this.addressOf(id) ?? '')
     if (host?.name !== `control ${id}` || host.about.length === 0) return true
     journals[id] = fromUtf8(host.about)
-    scope.spawn('remember a member', () => folder.saveIdentity())
+    scope.spawn("save a member's journal identity", () => folder.saveIdentity())
     return true
   }
 
   #lost(address: string, fault: Fault): void {
     const { scope, step } = this.#member
     this.#hosts.delete(address)
-    if (fault.code === 'control/forgotten') scope.spawn('call a member', () => Promise.reject(fault))
+    if (fault.code === 'control/forgotten') scope.spawn('connect to a member', () => Promise.reject(fault))
     for (const [member, its] of this.#others()) if (its === address) step({ kind: 'unreachable', member })
   }
 }

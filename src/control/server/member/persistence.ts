@@ -1,6 +1,7 @@
 /**
- * Keeps a member's disk in step with its machine. Effects that come during a sync form the next record of the
- * journal. Beside that, one job on snapshots runs at a time. Any failure of the disk ends the member.
+ * Persists a member's Raft state: journal writes with group commit, and snapshots. Effects that arrive during
+ * a sync are batched into the next journal record. At most one snapshot job runs alongside. Any disk failure
+ * stops the member.
  */
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
@@ -18,7 +19,10 @@ const LOG_BACKLOG_PERCENT = 300
 /** Writes and responses waiting for the journal; at this limit the member accepts no entries. */
 const QUEUED_EFFECTS_MAX = 256
 const CHUNK_ELECTIONS_MAX = 10
-/** Less than one, so that the votes after a leader's death do not wait for the sync of the commit index. */
+/**
+ * Less than one election timeout, so that votes after a leader failure do not wait for a sync of the commit
+ * index.
+ */
 const QUIET_ELECTIONS = 0.5
 
 const HARD_STATE_ALONE: Effects = {
@@ -35,7 +39,10 @@ export class Keeper {
   /** The journal must be idle for this long before the commit index gets a record of its own. */
   #commitWaitMs = 0
   #isWriting = false
-  /** Duration of the current write or installation. It is counted in ticks, so a process pause is no stall. */
+  /**
+   * Duration of the current write or installation. It is counted in ticks, so a process pause does not count
+   * as a stall.
+   */
   #stalledMs: number | undefined
   #job: 'take' | 'fetch' | undefined
   #fetched: Manifest | undefined
@@ -64,7 +71,10 @@ export class Keeper {
     return this.#backlogBytes > (this.#member.settings.snapshotAfterBytes * LOG_BACKLOG_PERCENT) / 100
   }
 
-  /** @throws Fault disk/failed */
+  /**
+   * Starts snapshots and commit index writes that are due, and detects a stalled disk. @throws Fault
+   * disk/failed
+   */
   tick(tickMs: number): void {
     const { settings, folder, store } = this.#member
     if (this.#backlogBytes >= settings.snapshotAfterBytes || folder.snapshots.isBloated(store))
@@ -73,15 +83,15 @@ export class Keeper {
     if (this.#stalledMs === undefined) return
     this.#stalledMs += tickMs
     if (this.#stalledMs > controlMemberLimits.controlJournalTimeoutMs.value)
-      throw new Fault('disk/failed', 'the disk of the control store does not finish a write')
+      throw new Fault('disk/failed', "write to the control store's disk has stalled")
   }
 
-  /** Begins a snapshot and returns a promise of its end; undefined while another job runs. */
+  /** Starts a snapshot. Returns a promise of its completion, or undefined while another job is running. */
   snapshot(): Promise<void> | undefined {
     const { raft, store, folder, scope, step } = this.#member
     if (this.#job !== undefined || raft.isInstalling) return undefined
     const mark = { ...raft.log.idAt(raft.log.applied), membership: raft.membership }
-    // The entries since the snapshot before stay in memory, for followers that are a little behind.
+    // Entries since the previous snapshot stay in memory, for followers that are slightly behind.
     const [dropUpTo, covered] = [raft.snapshot.index, this.#backlogBytes]
     if (mark.index === dropUpTo) return Promise.resolve()
     this.#job = 'take'
@@ -95,7 +105,10 @@ export class Keeper {
     return taking
   }
 
-  /** The machine hears of a leader's snapshot when all its files are here. The leader repeats its offer. */
+  /**
+   * Handles a snapshot offer from the leader. Raft receives the message only after all files have been
+   * fetched. An offer may be ignored, because the leader repeats it.
+   */
   offered(message: Message, manifest: Manifest): void {
     const { raft, folder, scope, settings, log, step } = this.#member
     const { mark } = manifest
@@ -119,13 +132,16 @@ export class Keeper {
         deliver()
       } catch (thrown) {
         if (!(thrown instanceof Fault) || thrown.code.startsWith('disk/')) throw thrown
-        log.warn('the transfer of a snapshot was interrupted', { error: thrown.message })
+        log.warn('snapshot transfer interrupted', { error: thrown.message })
       }
       this.#job = undefined
     })
   }
 
-  /** A member that restarts without a quorum applies only what its journal calls committed. */
+  /**
+   * Persists the commit index when the journal is idle. A member that restarts without a quorum applies only
+   * what its journal records as committed.
+   */
   #writeCommitIfDue(tickMs: number): void {
     this.#commitWaitMs -= tickMs
     if (this.#commitWaitMs > 0 || this.#hardState.commit === this.#writtenCommit) return
@@ -160,9 +176,12 @@ export class Keeper {
 
   async #install(): Promise<void> {
     const [member, manifest] = [this.#member, this.#fetched]
-    assert(manifest?.mark === member.raft.snapshot, 'the machine installs the snapshot that was fetched')
+    assert(
+      manifest?.mark === member.raft.snapshot,
+      'the snapshot to install must be the one that was fetched',
+    )
     await member.folder.snapshots.adopt(manifest)
-    // The old store goes first, so that memory never holds both.
+    // Release the old store first, so that memory never holds both.
     member.store = new Store(manifest)
     await member.folder.snapshots.restore(member.store)
     this.#backlogBytes = 0
@@ -171,8 +190,8 @@ export class Keeper {
 }
 
 /**
- * The commit of a change of membership is written too. Otherwise a restart would wait for members that have
- * left.
+ * Checks whether the effects need a journal record. The commit of a membership change does: otherwise a
+ * restarted member would wait for members that have left.
  */
 function needsRecord({ mustSync, install, apply }: Effects): boolean {
   return mustSync || install !== undefined || apply.some(({ change }) => change !== undefined)

@@ -6,7 +6,7 @@ import { Store } from '#control/server/store/store.ts'
 import type { Member } from './member.ts'
 import { Reads } from './reads.ts'
 
-test('a late answer to an abandoned question confirms no later read', () => {
+test('Reads ignores a late reply to an abandoned ReadIndex request', () => {
   const questions: number[] = []
   const reads = new Reads({
     raft: { leader: 2, isInstalling: false, log: { applied: 1 } },

@@ -1,6 +1,6 @@
 /**
- * Decides when this member's state may answer a read. All reads that wait share one question to the leader.
- * A read that comes after the question has left waits for the next one.
+ * Decides when a member's local state is fresh enough to serve a read. All waiting reads share one ReadIndex
+ * request to the leader. A read that arrives after that request was sent waits for the next one.
  */
 import { type Reading, refusal } from '#control/client/requests.ts'
 import { NO_MEMBER } from '#control/raft/membership.ts'
@@ -22,7 +22,7 @@ interface Reader {
 const UNCONFIRMED = refusal('control/no-leader', 'no leader has confirmed the read')
 const FROM_THE_FUTURE = refusal(
   'control/other-store',
-  'this store has not reached a revision that the client has seen: it was founded again',
+  'this store has not reached a revision that the client has seen: it was recreated',
 )
 const QUESTION_ELECTIONS_MAX = 4
 
@@ -32,12 +32,12 @@ export class Reads {
   #question: { readonly readers: Reader[]; readonly askedMs: number; index: number } | undefined
   readonly #scans: Omit<Reader, 'atLeast'>[] = []
   #id: number
-  /** The store holds every write that had finished by this time. */
+  /** The store contains every write that had completed by this time. */
   #freshMs = Number.NEGATIVE_INFINITY
 
   constructor(member: Member) {
     this.#member = member
-    // An answer to an earlier run may still be on its way.
+    // Start at a random id, because a reply to a previous run of this process may still be in flight.
     this.#id = member.random.bytes(6).reduce((id, byte) => id * 256 + byte, 0)
   }
 
@@ -49,7 +49,10 @@ export class Reads {
     if (this.#question === undefined) this.#member.wake()
   }
 
-  /** For a read that looks at every key. One runs in each turn, so that a burst of them delays no heartbeat. */
+  /**
+   * Queues a read that scans all keys. One runs per event loop iteration, so that a burst does not delay
+   * heartbeats.
+   */
   inTurn(serve: () => void, refuse: Answer): void {
     if (this.#scans.length >= QUEUED_LISTS_MAX) return refuse(BUSY)
     if (this.#scans.push({ serve, refuse }) === 1) this.#scanSoon()
@@ -66,7 +69,7 @@ export class Reads {
 
   #isKnown({ read, atLeast = 0 }: Reading): boolean {
     const { raft, store, clock } = this.#member
-    // A member that has not joined yet would call every key absent.
+    // A member that has not joined yet would report every key as absent.
     if (raft.isInstalling || raft.log.applied === 0 || store.revision < atLeast) return false
     if (read === 'lease')
       return (leasedIndex(raft, clock.nowMs()) ?? Number.POSITIVE_INFINITY) <= raft.log.applied

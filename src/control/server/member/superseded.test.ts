@@ -10,12 +10,12 @@ const append = (count: number): Body => ({
 })
 const appended = (index: number): Body => ({ kind: 'appended', index })
 
-test('an empty append is dropped before another append to the same member', () => {
+test('withoutSuperseded drops an empty append that precedes another append to the same member', () => {
   const sent = [message(2, append(0)), message(3, append(0)), message(2, append(1)), message(2, append(0))]
   assert.deepEqual(withoutSuperseded(sent), sent.slice(1))
 })
 
-test('an acknowledgement is dropped before one that is as high, in the same term', () => {
+test('withoutSuperseded drops an acknowledgement that precedes an equal or higher one in the same term', () => {
   const sent = [message(2, appended(5)), message(2, appended(6)), message(2, appended(4))]
   sent.push(message(2, appended(7), 2))
   assert.deepEqual(withoutSuperseded(sent), sent.slice(1))

@@ -1,7 +1,13 @@
-/** Under load, most messages only tell a commit index or repeat an acknowledgement. A later one often says more. */
+/**
+ * Coalesces outgoing Raft messages. Under load, most messages only carry a commit index or repeat an
+ * acknowledgement, and a later message often supersedes them.
+ */
 import type { Message } from '#control/raft/messages.ts'
 
-/** For messages that leave together. Raft allows the loss of any message, so this cannot harm safety. */
+/**
+ * Removes superseded messages from a batch that is sent together. Raft tolerates the loss of any message, so
+ * this cannot affect safety.
+ */
 export function withoutSuperseded(messages: readonly Message[]): Message[] {
   return messages.filter(
     (message, at) =>

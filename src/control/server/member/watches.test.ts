@@ -7,7 +7,7 @@ import { Store } from '#control/server/store/store.ts'
 import { BUSY, type Member } from './member.ts'
 import { Watches } from './watches.ts'
 
-test('a watch over the limit is refused, and the others wait on', () => {
+test('Watches rejects a watch over the limit and keeps the others waiting', () => {
   const store = new Store({ revision: 1, addresses: [] })
   const member: Pick<Member, 'clock' | 'store'> = { clock: createVirtualClock(), store }
   const watches = new Watches(member as Member)
@@ -17,7 +17,7 @@ test('a watch over the limit is refused, and the others wait on', () => {
   assert.deepEqual(replies, [BUSY])
 })
 
-test('a member that lags behind a watcher does not send it back to an earlier revision', () => {
+test("Watches on a lagging member never returns a revision below the watcher's", () => {
   const store = new Store({ revision: 1, addresses: [] })
   const member: Pick<Member, 'clock' | 'store'> = { clock: createVirtualClock(), store }
   const watches = new Watches(member as Member)

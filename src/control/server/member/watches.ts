@@ -1,6 +1,6 @@
 /**
- * A watch is a series of requests. Each waits here until a key with its prefix changes, so a slow watcher
- * holds nothing.
+ * Serves watches by long polling. Each request waits here until a key under its prefix changes, so a slow
+ * watcher holds no resources.
  */
 import { LONG_POLL_MS } from '#control/client/limits.ts'
 import { refusal } from '#control/client/requests.ts'
@@ -29,7 +29,7 @@ export class Watches {
     if (this.#waitsOn(poll, nowMs)) this.#polls.push(poll)
   }
 
-  /** Answers the requests that have changes, and those whose time is over. */
+  /** Responds to the polls that have changes or have timed out. */
   advance(nowMs: number): void {
     this.#polls = this.#polls.filter((poll) => this.#waitsOn(poll, nowMs))
   }
@@ -41,7 +41,7 @@ export class Watches {
       poll.answer(
         refusal(
           'control/too-old',
-          `the changes after revision ${poll.after} are not kept: list the keys, and watch from there`,
+          `the changes after revision ${poll.after} are no longer available: list the keys, and watch from there`,
         ),
       )
       return false

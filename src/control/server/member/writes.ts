@@ -1,6 +1,6 @@
 /**
- * A leader's writes. Requests that come while entries are under way wait, and form one entry. So the cost of
- * messages and syncs is shared, and a lone write does not wait.
+ * Write batching on the leader, and lease expiry. Requests that arrive while entries are in flight are
+ * combined into one entry. They share the cost of messages and syncs, and a single write is not delayed.
  */
 import type { Entry } from '#control/raft/messages.ts'
 import { propose } from '#control/raft/proposals.ts'
@@ -14,7 +14,7 @@ import { allowed, type Answer, BUSY, type Member, redirect } from './member.ts'
 const LEASES_MAX = 4_096
 /** Writes waiting for the log or for the leader; more fail with `control/busy`. */
 const PENDING_WRITES_MAX = 1_024
-/** One is synced while the next one travels. */
+/** One entry is synced while the next is being sent. */
 const ENTRIES_UNDER_WAY_MAX = 2
 /** An id has at most 15 digits. */
 const ID_RANGE = 2 ** 48
@@ -37,10 +37,10 @@ export class Writes {
   readonly #member: Member
   readonly #waiting: (Write & { readonly text: string })[] = []
   #waitingBytes = 0
-  /** Oldest first, all of the current leadership. */
+  /** Entries in flight, oldest first. All were proposed during the current leadership. */
   readonly #proposed: { readonly index: number; readonly quota: Quota; readonly writes: readonly Write[] }[] =
     []
-  /** A renewal makes a new row, and so a new deadline. */
+  /** Lease deadlines. A renewal creates a new row, and thus a new deadline. */
   readonly #leaseEndsMs = new WeakMap<Row, number>()
 
   constructor(member: Member) {
@@ -85,7 +85,7 @@ export class Writes {
     return isFull || this.#waiting.length >= (this.#proposed[0]?.writes.length ?? 1)
   }
 
-  /** Applies a committed entry, and answers its writes if this member has proposed it. */
+  /** Applies a committed entry, and responds to its writes if this member proposed it. */
   apply({ index, data }: Entry): void {
     const { store } = this.#member
     const [own] = this.#proposed
@@ -95,14 +95,17 @@ export class Writes {
     store.carryOut(orders, own.quota).forEach((result, i) => own.writes[i]?.answer(result))
   }
 
-  /** Another leader may commit these entries, or put others at their indexes. */
+  /** Redirects all pending writes. Another leader may commit these entries or overwrite them. */
   abandon(): void {
     const all = [...this.#proposed.splice(0).flatMap(({ writes }) => writes), ...this.#waiting.splice(0)]
     this.#waitingBytes = 0
     for (const { answer } of all) answer(redirect(this.#member))
   }
 
-  /** Each member counts from the time at which it first sees a renewal, which is after the holder's call. */
+  /**
+   * Proposes the expiry of overdue leases. Each member counts from when it first sees a renewal, which is
+   * after the holder's call.
+   */
   expireLeases(nowMs: number): void {
     const { raft, store } = this.#member
     for (const row of store.leases.rows.values()) {
@@ -119,8 +122,8 @@ export class Writes {
 }
 
 /**
- * Overload must neither keep a dead holder's lock nor take a live holder's. At most one expiry waits for each
- * lease.
+ * Returns the factor by which an operation may exceed the queue limits. Overload must neither preserve a dead
+ * holder's lock nor revoke a live holder's. At most one expiry is queued per lease.
  */
 function roomFor(order: Order): number {
   if (order.kind !== 'run') return Number.POSITIVE_INFINITY

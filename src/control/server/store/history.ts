@@ -1,4 +1,7 @@
-/** The newest changes, for watches. They are in memory only: after a start they begin at the snapshot. */
+/**
+ * Recent changes of the control store, for watches. They are kept in memory only, so after a restart the
+ * history begins at the snapshot.
+ */
 import type { Change } from '#control/control.ts'
 
 /** Change history kept for watches; one that is further behind fails with `control/too-old`. */
@@ -8,7 +11,7 @@ const CHANGE_BYTES = 64
 export class History {
   #changes: Change[] = []
   #bytes = 0
-  /** All changes above this revision are here. */
+  /** All changes after this revision are retained. */
   #floor: number
 
   constructor(revision: number) {
@@ -20,7 +23,7 @@ export class History {
     this.#bytes += bytesOf(change)
     if (this.#bytes <= BYTES_MAX) return
     let dropped = 0
-    // A quarter at once, because each cut moves the whole list.
+    // Drop a quarter at a time, because each trim copies the whole array.
     while (this.#bytes > 0.75 * BYTES_MAX) {
       const oldest = this.#changes[dropped++] as Change
       this.#bytes -= bytesOf(oldest)
@@ -29,7 +32,9 @@ export class History {
     this.#changes = this.#changes.slice(dropped)
   }
 
-  /** Undefined if some of them are gone. */
+  /**
+   * Returns the changes under `prefix` after revision `after`, or undefined if some may have been dropped.
+   */
   since(after: number, prefix: string): Change[] | undefined {
     if (after < this.#floor) return undefined
     const first = this.#changes.findLastIndex(({ revision }) => revision <= after) + 1

@@ -1,6 +1,7 @@
 /**
- * The state machine of the control store: keys, leases and sessions. Its state is a function of the log alone.
- * No clock and no local option enters: the leader writes the end of a lease, and its limits, into the log.
+ * The replicated state machine of the control store: keys, leases and sessions. Its state is a function of
+ * the Raft log alone and never depends on a clock or a local option: the leader writes lease expiries and its
+ * own limits into the log.
  */
 import { type Command, type Outcome, type Refusal, refusal, type Run } from '#control/client/requests.ts'
 import { byKey, type Item } from '#control/control.ts'
@@ -18,27 +19,29 @@ export interface Quota {
   readonly bytesMax: number
   readonly leasesMax: number
   readonly sessionsMax: number
-  /** Random. New ids begin here, so that a client of an earlier store holds no session or lease of this one. */
+  /**
+   * Random base for new ids, so that a client of an earlier store cannot hold a session or lease of this one.
+   */
   readonly firstId: number
 }
 
 export type Result = readonly Outcome[] | Refusal
 
-/** The memory of a key beyond its bytes in a snapshot. */
+/** Memory overhead of a key, in addition to its size in a snapshot. */
 const KEY_MEMORY_BYTES = 100
 
-/** The data of an entry. @param orders each as JSON */
+/** Builds the data of a Raft entry. @param operations each already encoded as JSON */
 export function entryData(quota: Quota, orders: readonly string[]): string {
   return `[${[JSON.stringify(quota), ...orders].join()}]`
 }
 
 export class Store {
   readonly keys = new Table()
-  /** The value is the time to live, the revision that of the last renewal. */
+  /** A row's value is the lease's TTL, and its revision is that of the last renewal. */
   readonly leases = new Table()
-  /** The value holds the last number and its outcomes. */
+  /** A row's value holds the session's last sequence number and its outcomes. */
   readonly #sessions = new Table()
-  /** Snapshots name a table by its place here. */
+  /** Snapshots identify a table by its index in this array. */
   readonly tables = [this.keys, this.leases, this.#sessions]
   readonly addresses: Map<number, string>
   readonly history: History
@@ -64,7 +67,10 @@ export class Store {
     return row === undefined ? null : { key, value: row.value, revision: row.revision }
   }
 
-  /** Stops at one more than `max`. */
+  /**
+   * Lists the keys with a prefix, sorted. Stops after `max + 1` items, so that the caller can detect
+   * overflow.
+   */
   list(prefix: string, max: number): Item[] {
     const items: Item[] = []
     for (const { key, value, revision } of this.keys.rows.values())
@@ -72,21 +78,21 @@ export class Store {
     return items.sort(byKey)
   }
 
-  /** Takes a row of a snapshot. */
+  /** Loads one row from a snapshot. */
   restore(table: Table, row: Row): void {
     if (table === this.keys) this.#putKey(row)
     else table.put(row)
     table.changed.delete(row.key)
   }
 
-  /** Gives the result of each order of an entry. */
+  /** Applies the data of an entry and returns the result of each operation. */
   apply(data: string): Result[] {
     if (data === '') return []
     const [quota, ...orders] = JSON.parse(data) as [Quota, ...Order[]]
     return this.carryOut(orders, quota)
   }
 
-  /** As `apply`, for the leader that still has what it made the entry from. */
+  /** Like `apply`, but without parsing, for the leader that still has the entry's operations. */
   carryOut(orders: readonly Order[], quota: Quota): Result[] {
     return orders.map((order) => {
       if (order.kind === 'run') return this.#runOnce(order, quota)
@@ -103,10 +109,9 @@ export class Store {
     if (row === undefined) return refusal('control/session', 'the session has ended: open another one')
     const [last, remembered] = JSON.parse(row.value) as [number, Outcome[]]
     if (session.number === last) return remembered
-    if (session.number < last)
-      return refusal('control/session', `the session is at the number ${last} already`)
+    if (session.number < last) return refusal('control/session', `the session is already at number ${last}`)
     const outcomes = commands.map((command) => this.#run(command, quota))
-    // Its own `open` may have evicted the session.
+    // An `open` among these commands may have evicted this very session.
     if (this.#sessions.rows.has(row.key))
       this.#sessions.put({
         ...row,
@@ -120,7 +125,7 @@ export class Store {
     const revision = ++this.revision
     if (command.kind === 'write') return this.#write(command, quota)
     if (command.kind === 'open') {
-      // By revision: the order of a map differs between members that have restored different snapshots.
+      // Evict by revision, because map order differs between members that restored different snapshots.
       if (this.#sessions.rows.size >= quota.sessionsMax)
         this.#sessions.put(
           deletion([...this.#sessions.rows.values()].reduce((a, b) => (a.revision < b.revision ? a : b)).key),

@@ -1,26 +1,26 @@
 /**
- * Rows by key, with the changes since the last snapshot. A row never changes; a write replaces it. So a list of
- * references is a view at one point in time, for eight bytes a row.
+ * A table of the control store: rows by key, plus the changes since the last snapshot. Rows are immutable and
+ * a write replaces them, so an array of references is a point-in-time view that costs eight bytes per row.
  */
 import { utf8 } from '#lib/bytes.ts'
 
 export interface Row {
   readonly key: string
   readonly value: string
-  /** 0 in the row that stands for a deletion. */
+  /** 0 in a tombstone. */
   readonly revision: number
-  /** 0: none. */
+  /** Id of the row's lease, or 0 for none. */
   readonly lease: number
 }
 
-/** Table, two lengths, revision and lease (snapshot-file.ts). */
+/** Size of a row's table index, two lengths, revision and lease (snapshot-file.ts). */
 const ROW_HEAD_BYTES = 25
 
 export function deletion(key: string): Row {
   return { key, value: '', revision: 0, lease: 0 }
 }
 
-/** In a snapshot. */
+/** Returns the size of a row in a snapshot. */
 export function rowBytes(row: Pick<Row, 'key' | 'value'> | undefined): number {
   return row === undefined ? 0 : ROW_HEAD_BYTES + textBytes(row.key) + textBytes(row.value)
 }
@@ -34,7 +34,7 @@ export class Table {
   readonly changed = new Map<string, Row>()
   bytes = 0
 
-  /** Gives the row that it replaces. */
+  /** Stores a row or applies a tombstone, and returns the row that it replaces. */
   put(row: Row): Row | undefined {
     const before = this.rows.get(row.key)
     this.changed.set(row.key, row)

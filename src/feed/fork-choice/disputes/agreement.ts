@@ -1,12 +1,13 @@
 /**
- * `--master-quorum N`: a block joins the chain only after N masters on N different clients have derived the delta of its
- * frame. The blocks that a head event lists as checked are its master's votes.
+ * Quorum of masters (`--master-quorum N`): a block joins the chain only after N masters on N different execution
+ * clients have derived the delta in its frame. The blocks that a head event lists as checked are its master's
+ * votes.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { HeadEvent, Rebase } from '#feed/records/records.ts'
 import type { FeedState } from '#feed/fork-choice/machine-state.ts'
 
-/** Counts the votes of an event. True where a block has got its last missing vote. */
+/** Counts the votes in a head event. Returns true if a block has received its last missing vote. */
 export function countVotes(state: FeedState, producer: string, { client, checked }: HeadEvent): boolean {
   if (client === undefined) return false
   let isAnyAgreed = false
@@ -22,12 +23,15 @@ export function countVotes(state: FeedState, producer: string, { client, checked
   return isAnyAgreed
 }
 
-/** The blocks with a whole frame that lack votes. */
+/** Returns the hashes of the blocks that have a complete frame but not enough votes yet. */
 export function unagreed({ firstWords }: FeedState): ReadonlySet<BlockHash> {
   return new Set(firstWords.flatMap(({ hash, votes }) => (votes === undefined ? [] : hash)))
 }
 
-/** Counts a rebase as a vote, so that one client cannot move the head by claiming a gap. True where its base has enough. */
+/**
+ * Counts a rebase as a vote, so that a single client cannot move the head by claiming a gap. Returns true if
+ * the proposed base has enough votes.
+ */
 export function voteForBase(state: FeedState, id: string, { after, base, client }: Rebase): boolean {
   const producer = state.producers.get(id)
   if (producer === undefined || client === undefined) return false
@@ -36,7 +40,7 @@ export function voteForBase(state: FeedState, id: string, { after, base, client 
   return new Set(same.map((each) => each.client)).size >= state.agree
 }
 
-/** The new bases that masters have named for a gap above the head. */
+/** Returns the new bases that masters have proposed for a gap above the head. */
 export function proposals({ producers, head }: FeedState): readonly Proposal[] {
   return [...producers].flatMap(([producer, { proposal }]) =>
     proposal?.after === head.hash ? { ...proposal, producer } : [],

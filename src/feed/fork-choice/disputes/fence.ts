@@ -1,7 +1,9 @@
 /**
- * A fence shuts a master out and makes the frames from a block on void. The frames of all masters are void, because
- * an honest master may have built on a wrong frame. The other masters derive these blocks again. The head stays on
- * the void blocks until the new frames have reached its number, and then one move replaces them (judging.ts).
+ * Fencing: excludes a master from the feed and voids all frames from a given block on.
+ *
+ * The frames of all masters are voided, because an honest master may have built on a wrong frame. The
+ * remaining masters derive those blocks again. The head stays on the void blocks until the new frames reach
+ * its number, and then a single head move replaces them (judging.ts).
  */
 import type { Born } from '#feed/fork-choice/base.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'
@@ -13,7 +15,11 @@ import { forgetWords } from './disputes.ts'
 /** Above this limit the oldest fence is forgotten. */
 const FENCED_MAX = 64
 
-/** The caller drops unfinished frames. Undefined where the fence does not count, as when it was appended twice. */
+/**
+ * Applies a fence record. The caller drops unfinished frames.
+ *
+ * @returns undefined if the fence is ignored, for example because it was appended twice.
+ */
 export function takeFence({ state, tree }: Born, fence: Fence): FeedEffect | undefined {
   const { master } = fence
   const isKnown = state.fenced.some((known) => known.master === master && known.from <= fence.from)
@@ -34,15 +40,18 @@ export function isFenced({ fenced }: FeedState, id: string): boolean {
   return fenced.some(({ master }) => master === id)
 }
 
-/** Why a fence would not do what its operator expects; undefined where it would. */
+/**
+ * Returns the reason why a fence would not have the effect that its operator expects, or undefined if it
+ * would.
+ */
 export function whyNotFence({ state, tree }: Born, { master, from }: Fence): string | undefined {
   if (!state.producers.has(master) && !isFenced(state, master))
     return `the feed has no master ${master}, only ${[...state.producers.keys()].join(', ')}`
   const lowest = lowestToUndo(state)
   if (from < lowest)
-    return `blocks below ${lowest} cannot be undone any more: give --from ${lowest} if their frames are right, or else begin a new feed`
+    return `blocks below ${lowest} cannot be undone any more: pass --from ${lowest} if their frames are correct, or else start a new feed`
   if (leavesDispute({ state, tree }, master, from))
-    return `the disputed frame of block ${state.dispute?.block.number} would stay on the chain: give a lower --from`
+    return `the disputed frame of block ${state.dispute?.block.number} would stay on the chain: pass a lower --from`
   return undefined
 }
 
@@ -50,7 +59,10 @@ function lowestToUndo({ floor, highest }: FeedState): number {
   return keptAbove(floor.number, highest) + 1
 }
 
-/** A dispute lasts while its frame is on the chain and the master that contradicts it is trusted. */
+/**
+ * Checks whether the dispute would outlast a fence: its frame stays on the chain, and the master that
+ * contradicts it is still trusted.
+ */
 function leavesDispute({ state, tree }: Born, master: string, from: number): boolean {
   const { dispute } = state
   if (dispute === undefined || dispute.producer === master) return false

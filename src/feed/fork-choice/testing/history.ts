@@ -1,16 +1,17 @@
 /**
- * Histories of a feed as text, for tests. A block is written as its number and the name of its branch, `5b`;
- * on the trunk it is `5`. Each command is one record, except `chain` (several) and `life` (none):
- * - `generation P [agree=N] [back] [base=B [safe=B] [final=B]]`: with a base, it is a living one; with `back`, of a client for development
+ * A text notation for feed histories in tests. A block is written as its number and the name of its branch,
+ * `5b`, or as `5` on the trunk. Each command produces one record, except `chain` (several) and `life` (none):
+ * - `generation P [agree=N] [back] [base=B [safe=B] [final=B]]`: `base` makes it an attached feed, and `back`
+ *   the feed of a dev node
  * - `rebase P after=B base=B [safe=B] [final=B] [client=C]`
  * - `frame P BLOCK PARENT [PART/OF] [delta=D]`
  * - `chain P FROM TO`
  * - `head P BLOCK [safe=B] [final=B] [checked=B[:D],…] [client=C]`
  * - `fence P MASTER FROM`
- * - `beat P [PHASE] [client=C]`
+ * - `beat P [PHASE] [client=C]`: a heartbeat
  * - `lease P ID [client=C]` and `release P ID`
  * - `raise P SCHEMA`: all other records have schema 1
- * - `foreign P`: a record of another cluster
+ * - `foreign P`: a record from another cluster
  * - `life P EPOCH [INCARNATION]`: sets the epoch and incarnation of P's later records
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
@@ -52,7 +53,7 @@ export class History {
       this.#append(producer, { kind: 'schemaRaise' }, { schema: Number(words[0]) })
     } else {
       const body = BODIES[verb]
-      assert(body !== undefined, `there is a command ${line}`)
+      assert(body !== undefined, `unknown command: ${line}`)
       this.#append(producer, body(words, producer))
     }
     return this.records.slice(before)
@@ -168,7 +169,7 @@ export function nameOf({ hash }: { readonly hash: BlockHash }): string {
   return fromUtf8(fromHex(hash)).replaceAll('\0', '')
 }
 
-/** Runs commands; each line of output begins with its command. */
+/** Runs commands through a machine and returns the transcript. Each effect's line begins with its command. */
 export function converse(commands: readonly string[], machine: FeedMachine = createFeedMachine()): string {
   const history = new History()
   const output: string[] = []

@@ -1,7 +1,7 @@
 /**
- * The slow twin of the feed machine. At each record it goes through the whole history again and keeps only
- * its decisions. It implements the rules of architecture §4, but no limits (1,024 blocks, 64 producers) and
- * no effects.
+ * Slow reference implementation of fork choice, for differential tests. At each record it rescans the whole
+ * history and keeps only its decisions. It implements the rules of docs/fork-choice.md, but no limits (1,024
+ * blocks, 64 producers) and no effects.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { Checked, FeedRecord, Fence, FramePart, HeadEvent, Rebase } from '#feed/records/records.ts'
@@ -21,7 +21,7 @@ interface Deciding extends Decided {
   readonly agree: number
   /** From the base up to the head. */
   chain: readonly BlockRef[]
-  /** The frames that the last fence has left. */
+  /** The frames that survived the last fence. */
   kept: readonly FramePart[]
   /** The head has a void frame. */
   isVoid: boolean
@@ -30,10 +30,10 @@ interface Deciding extends Decided {
 
 type Placed<Body> = FeedRecord & { readonly position: number; readonly body: Body }
 
-/** The decisions after the last record. The first record must be a generation record. */
+/** Returns the decisions after the last record. The first record must be a generation record. */
 export function decideSlowly(records: readonly FeedRecord[]): Decided {
   const [first] = records
-  if (first?.body.kind !== 'generation') throw new Error('a history begins with a generation record')
+  if (first?.body.kind !== 'generation') throw new Error('a history must begin with a generation record')
   const { genesisHash, living, settings } = first.body
   let { base } = first.body
   /** Frames and head events up to this position are void. */
@@ -84,8 +84,8 @@ export function decideSlowly(records: readonly FeedRecord[]): Decided {
 }
 
 /**
- * Records that count: those of the producer's newest epoch at that time, from the first incarnation of the
- * epoch.
+ * Returns the records that count: those of the producer's latest epoch at the time, from that epoch's first
+ * incarnation.
  */
 function aliveOf(records: readonly FeedRecord[]): Placed<FeedRecord['body']>[] {
   return records
@@ -98,7 +98,10 @@ function aliveOf(records: readonly FeedRecord[]): Placed<FeedRecord['body']>[] {
     })
 }
 
-/** The head is still the one before the gap, and no other master serves that is not silent. */
+/**
+ * Checks that the head is still the one before the gap, and that too few other masters are serving and not
+ * silent.
+ */
 function isToCount(
   { head, top, agree, dispute }: Deciding,
   own: string,
@@ -142,7 +145,7 @@ function fence(now: Deciding, { master, from }: Fence, alive: Alive): void {
     now.dispute = undefined
 }
 
-/** A dispute is about a block that is on the chain, or can still join it. */
+/** Detects a dispute. Only blocks that are canonical, or can still become so, can be disputed. */
 function compare(now: Deciding, { producer, body }: Alive[number], alive: Alive): void {
   const frames = [...now.kept, ...wholeFrames(alive)]
   const completes = wholeFrames(alive).length > wholeFrames(alive.slice(0, -1)).length
@@ -157,7 +160,10 @@ function compare(now: Deciding, { producer, body }: Alive[number], alive: Alive)
   }
 }
 
-/** The first frame of each block, if enough masters and clients have confirmed it since it was whole. */
+/**
+ * Returns the first frame of each block, if enough masters and clients have confirmed it since it was
+ * completed.
+ */
 function agreedFrames({ agree, kept }: Deciding, alive: Alive): FramePart[] {
   const frames = wholeFrames(alive)
   const isAgreed = (frame: (typeof frames)[number]): boolean => {
@@ -213,7 +219,7 @@ function newestEvents(alive: Alive): Placed<HeadEvent>[] {
   )
 }
 
-/** The blocks from the base up to `block`, or undefined where a frame is missing. */
+/** Returns the blocks from the base up to `block`, or undefined if a frame is missing. */
 function chainOf(block: BlockRef, base: BlockRef, frames: readonly FramePart[]): BlockRef[] | undefined {
   const path: BlockRef[] = []
   let at = block
@@ -227,8 +233,8 @@ function chainOf(block: BlockRef, base: BlockRef, frames: readonly FramePart[]):
 }
 
 /**
- * Whole frames, in the order of their last parts. All parts must follow each other in the same epoch of one
- * producer.
+ * Returns the complete frames, in the order of their last parts. All parts must be consecutive within one
+ * epoch of one producer.
  */
 function wholeFrames(alive: Alive): (FramePart & { readonly position: number })[] {
   return alive.flatMap(({ body, producer, epoch, position }) => {
@@ -254,7 +260,7 @@ function judgeSlowly(
   alive: Alive,
 ): void {
   const [base] = path
-  // The blocks below the base are as a client says.
+  // The client is trusted for blocks below the base.
   const on = (chain: readonly BlockRef[], block: BlockRef): boolean =>
     block.number < (base as BlockRef).number || chain.some((each) => sameBlock(each, block))
   const isKnown = on(old, event.head)
@@ -302,7 +308,7 @@ function isGone({ leader }: Decided, alive: Alive): boolean {
   return isSilent(leader, alive)
 }
 
-/** True where another master has sent three beats since this one's last record. */
+/** Checks whether another master has sent three heartbeats since this one's last record. */
 function isSilent(id: string, alive: Alive): boolean {
   const last = Math.max(...alive.filter(({ producer }) => producer === id).map(({ position }) => position))
   const since = alive.filter(({ body, position }) => body.kind === 'beat' && position > last)

@@ -1,12 +1,13 @@
 /**
- * Tests of one master, `me`, on a feed, written as text. Records of other masters are commands of history.ts,
- * and the master reads them back at once. Further commands:
+ * Runs text scenarios that test the publishing of one master, `me`. Other masters' records are written as
+ * commands of history.ts, and the master reads them back immediately. Additional commands:
  * - `me ID` and `grace MS`
- * - `at MS`: lets time pass
- * - `proven BLOCK PARENT [delta=D] [passed]`: the block also becomes the client's head, except with `passed`
- * - `named BLOCK` and `marks SAFE FINAL`
- * - `unread RECORD`: the record is on the feed, but not read back until the master looks
- * - `lose append N`: the first N records are written, but the feed is lost before the answer
+ * - `at MS`: advances the time
+ * - `proven BLOCK PARENT [delta=D] [passed]`: the block also becomes the client's head, unless `passed` is
+ *   given
+ * - `named BLOCK` and `marks SAFE FINAL`: set the client's head, and its safe and finalized heads
+ * - `unread RECORD`: the record is on the feed, but is not read back until the master catches up
+ * - `lose append N`: the first N records are written, but the connection is lost before the response
  * - `feed lost` and `feed back`
  */
 import { assert } from '#lib/assert.ts'
@@ -21,7 +22,7 @@ interface NamedFrame extends Proven {
   readonly delta: string
 }
 
-/** More steps than any story needs before its master waits or is done. */
+/** More steps than any scenario needs before its master waits or is done. */
 const STEPS_MAX = 100
 
 export class Story {
@@ -95,7 +96,7 @@ export class Story {
   #act(): void {
     this.#waitMs = Number.POSITIVE_INFINITY
     for (let steps = 0; !this.#isLost; steps++) {
-      assert(steps < STEPS_MAX, 'a master finishes its steps at some time')
+      assert(steps < STEPS_MAX, 'the master must finish in a bounded number of steps')
       const standing: Situation = {
         ...{ nowMs: this.#nowMs, graceMs: this.#graceMs, openSinceMs: this.#openSinceMs },
         rank: this.#machine.rank(this.#me),
@@ -109,7 +110,7 @@ export class Story {
         this.#waitMs = next.untilMs
         return this.#print(`rank ${standing.rank ?? 'unknown'} waits until ${next.untilMs}`)
       }
-      if (next.kind === 'look') {
+      if (next.kind === 'catchUp') {
         this.#print('look')
         this.#readBack()
         this.#publishing.looked(this.#nowMs)

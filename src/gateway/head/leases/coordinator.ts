@@ -1,7 +1,8 @@
 /**
- * The coordinator of one term (rules C1 to C7 and T1 to T3 in README.md). It gives read grants on one head. It
- * moves that head only when each grant has come back or has run out. Inputs are always noted, but nothing is sent
- * or decided without authority. All times are readings of the coordinator's monotonic clock.
+ * State machine of the coordinator for one term (rules C1 to C7 and T1 to T3 in README.md). It issues read
+ * leases on a single head, and switches to the next head only after every lease was returned or has expired.
+ * Inputs are always recorded, but nothing is sent or decided without authority. All times are readings of the
+ * coordinator's monotonic clock.
  */
 import { sameHead } from '#chain/block/decided-head.ts'
 import {
@@ -16,36 +17,39 @@ import {
   type ToHolder,
 } from './messages.ts'
 
-/** Safety needs that no clock runs faster than another by more than this factor. */
+/** Clock drift bound. Safety requires that no clock runs faster than another by more than this factor. */
 export const CLOCK_RATIO_MAX = 1.05
 export const GATEWAYS_MAX = 128
-/** Ticks and not a time, so that a pause of the coordinator is not blamed on others. */
+/**
+ * Timeout for a reply to `close`. Counted in ticks, so that a pause of the coordinator is not blamed on other
+ * gateways.
+ */
 const PATIENCE_TICKS = 2
-/** C7: a gateway that is late twice within this time gets zero-length grants for the same duration. */
+/** C7: a gateway that is late twice within this time gets zero-length leases for the same duration. */
 const PROBATION_MS = 60_000
 
-/** The wait on this clock after which `ms` have passed on every clock. */
+/** Returns how long to wait on this clock until `ms` have passed on every clock. */
 export function outlast(ms: number): number {
   return ms * CLOCK_RATIO_MAX
 }
 
-/** What a coordinator leaves to its successors in the control store. */
+/** The state that a coordinator persists in the control store for its successors. */
 export interface Ledger {
-  /** Gateways that may have been granted a head above the floor. */
+  /** Gateways that may have held a lease on a head above the floor. */
   readonly members: readonly string[]
-  /** It also names the feed that is served. */
+  /** Lower bound for the served head. It also identifies the served feed. */
   readonly floor: FrontHead
 }
 
-/** What the coordinator knows of one life of a gateway. */
+/** The coordinator's state for one incarnation of a gateway. */
 interface Seat {
-  /** It may hold a grant until then. */
+  /** The gateway may hold a lease until this time. */
   untilMs: number
   heardMs: number
-  /** Of its newest ask without an answer, or 0. */
+  /** Nonce of its newest open lease request, or 0. */
   nonce: number
   report: Report | undefined
-  /** It would not answer a `close`, so no flip begins while it may hold a grant. */
+  /** It is not expected to reply to `close`, so no head switch starts while it may hold a lease. */
   isSuspect: boolean
   lateMs: number
   shortUntilMs: number
@@ -53,7 +57,7 @@ interface Seat {
 
 export interface Coordinator {
   readonly leaseDurationMs: number
-  /** All grants of earlier terms are over by then. */
+  /** All leases of earlier terms have expired by this time. */
   readonly inheritedUntilMs: number
   readonly seats: Map<string, Seat>
   round: Round
@@ -68,7 +72,7 @@ export interface Coordinator {
         readonly ticks: number
       }
   ledger: Ledger
-  /** The driver writes this to the control store, and then says `recorded`. */
+  /** A pending write. The driver stores it in the control store and then sends `recorded`. */
   writing: Ledger | undefined
   ready: FrontHead | undefined
   end: FrontHead | undefined
@@ -76,13 +80,18 @@ export interface Coordinator {
 
 export type CoordinatorInput =
   | { readonly kind: 'message'; readonly from: string; readonly message: ToCoordinator }
-  /** A lost connection does not end a grant. */
+  /** The connection to a gateway was lost. This does not end its lease. */
   | { readonly kind: 'lost'; readonly from: string }
-  /** No later term begins before this time. */
+  /** No later term can start before `untilMs`. */
   | { readonly kind: 'authority'; readonly untilMs: number }
-  /** Enough replicas hold this head. `isEnd`: it has reached an end of the feed that was read in this term. */
+  /**
+   * Enough replicas have this head. `isEnd` means that it has reached a feed end that was read in this term.
+   */
   | { readonly kind: 'ready'; readonly head: FrontHead; readonly isEnd: boolean }
-  /** To a head of another feed, which was compared with `from`. Ignored unless `from` is still `lastKnown`. */
+  /**
+   * Switches to a head of another feed that was compared with `from`. Ignored unless `from` is still
+   * `lastKnown`.
+   */
   | { readonly kind: 'switch'; readonly from: FrontHead | 'any'; readonly to: FrontHead }
   | { readonly kind: 'recorded' | 'tick' }
 
@@ -93,11 +102,16 @@ export interface Send {
 
 export interface Term extends Ledger {
   readonly term: number
-  /** The longest grant that an earlier term may have left. */
+  /** The longest lease duration that an earlier term may have left outstanding. */
   readonly grantMsMax: number
 }
 
-/** @param nowMs after the authority of all earlier terms has ended */
+/**
+ * Creates the coordinator state for a new term. It assumes that every recorded member still holds a
+ * full-length lease.
+ *
+ * @param nowMs a time after the authority of all earlier terms has ended
+ */
 export function createCoordinator(
   { term, members, floor, grantMsMax }: Term,
   leaseDurationMs: number,
@@ -130,12 +144,16 @@ function createSeat(untilMs: number, heardMs: number): Seat {
   }
 }
 
-/** @param nowMs read after the input came */
+/**
+ * Applies one input to the coordinator state, in place, and returns the messages to send.
+ *
+ * @param nowMs a clock reading taken after the input arrived
+ */
 export function stepCoordinator(view: Coordinator, input: CoordinatorInput, nowMs: number): readonly Send[] {
   note(view, input, nowMs)
   if (nowMs >= view.authorityUntilMs) return []
   takeOver(view, nowMs)
-  // Each of these may change the phase for the next. Waiting asks are answered between two flips.
+  // Each step may change the phase for the next. Open lease requests are served between two head switches.
   const sends = [
     ...finishFlip(view, nowMs),
     ...(input.kind === 'message' ? remind(view, input.from, input.message) : []),
@@ -195,7 +213,7 @@ function hear(
   if (isOfRound && view.phase.kind === 'closing') seat.untilMs = -Infinity
 }
 
-/** T1 to T3: finds a head that is not before any that was served. */
+/** Takeover (T1 to T3): finds a head that is not older than any head served so far. */
 function takeOver(view: Coordinator, nowMs: number): void {
   if (view.phase.kind !== 'taking') return
   const { seats, ledger, ready, end } = view
@@ -209,13 +227,19 @@ function takeOver(view: Coordinator, nowMs: number): void {
     view.phase = { kind: 'open', served: nextAfter(known, end) }
 }
 
-/** The served head. During a takeover, a gateway that has not reported may have served a later one. */
+/**
+ * Returns the served head. During a takeover, a gateway that has not reported yet may have served a later
+ * one.
+ */
 export function lastKnown({ phase, ledger, seats }: Coordinator): FrontHead {
   if (phase.kind !== 'taking') return phase.served
   return latest(ledger.floor, ...Array.from(seats.values(), ({ report }) => report?.high))
 }
 
-/** As in ../machine/flip.ts: the finalized block never goes down, and replicas may correct the head of the served position. */
+/**
+ * Returns `proposed` if it may follow `served`, otherwise `served`. As in ../machine/head-switch.ts, the
+ * finalized block never decreases, and replicas may correct the head at the served position.
+ */
 export function nextAfter(served: FrontHead, proposed: FrontHead | undefined): FrontHead {
   const mayFollow =
     proposed !== undefined &&
@@ -224,7 +248,7 @@ export function nextAfter(served: FrontHead, proposed: FrontHead | undefined): F
   return mayFollow ? proposed : served
 }
 
-/** C2: a gateway that asks may have missed the `take` or the `close`. */
+/** C2: resends `take` or `close` to a gateway whose lease request shows that it may have missed it. */
 function remind({ phase, round }: Coordinator, to: string, message: ToCoordinator): Send[] {
   if (phase.kind === 'open' || message.kind === 'leave') return []
   if (phase.kind === 'taking') return message.kind === 'ask' ? [{ to, message: { kind: 'take', round } }] : []
@@ -245,12 +269,12 @@ function grant(view: Coordinator, [to, seat]: readonly [string, Seat], nowMs: nu
   return [{ to, message: { kind: 'grant', round, head: phase.served, nonce, forMs } }]
 }
 
-/** C1. A write that is under way may have taken effect, or not. */
+/** C1: checks that the head record lists a gateway, whether or not a pending write has taken effect. */
 function isRecorded({ ledger, writing = ledger }: Coordinator, id: string): boolean {
   return ledger.members.includes(id) && writing.members.includes(id)
 }
 
-/** C3. */
+/** C3: starts a head switch by sending `close` to all lease holders. */
 function beginFlip(view: Coordinator, nowMs: number): Send[] {
   const { phase, ledger, writing = ledger } = view
   const isSwitching = switchesOf(writing.floor) > switchesOf(ledger.floor)
@@ -263,7 +287,10 @@ function beginFlip(view: Coordinator, nowMs: number): Send[] {
   return holders.map(([to]) => ({ to, message: { kind: 'close', round: view.round } }))
 }
 
-/** C4 commits. C5 opens the old head again, so that the others do not wait for a silent gateway's grant to end. */
+/**
+ * C4 commits the head switch. C5 aborts it and reopens the old head, so that the others need not wait for an
+ * unresponsive gateway's lease to expire.
+ */
 function finishFlip(view: Coordinator, nowMs: number): Send[] {
   const { phase } = view
   if (phase.kind !== 'closing') return []
@@ -290,10 +317,13 @@ function enter(view: Coordinator, phase: Coordinator['phase']): void {
   view.round = { term: view.round.term, step: view.round.step + 1 }
 }
 
-/** C1 and C6: adds the gateways that ask, and removes those that are gone. Undefined if nothing changes. */
+/**
+ * C1 and C6: adds the gateways that request leases and removes those that have left. Returns undefined if
+ * nothing changes.
+ */
 function nextLedger(view: Coordinator, nowMs: number): Ledger | undefined {
   const { phase, seats, ledger, leaseDurationMs } = view
-  // A record that was lost or restored may be from before a switch.
+  // A record that was lost or restored may predate a feed switch.
   if (switchesOf(lastKnown(view)) > switchesOf(ledger.floor)) return { ...ledger, floor: lastKnown(view) }
   if (phase.kind === 'taking') return undefined
   for (const [id, { untilMs, heardMs }] of seats)

@@ -1,6 +1,7 @@
 /**
- * A gateway's side of the flip: it holds a read grant, and binds requests to the granted head (rules G1 to G5 in
- * README.md). All times are readings of this gateway's monotonic clock.
+ * State machine of a lease holder, the gateway's side of the head switch protocol. It holds a read lease and
+ * binds requests to the leased head (rules G1 to G5 in README.md). All times are readings of this gateway's
+ * monotonic clock.
  */
 import { sameHead } from '#chain/block/decided-head.ts'
 import {
@@ -12,44 +13,52 @@ import {
   type ToHolder,
 } from './messages.ts'
 
-/** The grant for an older ask allows nothing. */
+/** Number of lease requests to remember. A lease for an older request is ignored. */
 const ASKS_KEPT = 16
 
 export interface Holder {
   round: Round
-  /** The head of the newest grant, also when that grant is over. */
+  /** The head of the newest lease, even if that lease has expired. */
   head: FrontHead | undefined
   untilMs: number
-  /** Of the newest ask. */
+  /** Nonce of the newest lease request. */
   nonce: number
   asks: readonly { readonly nonce: number; readonly sentMs: number }[]
 }
 
+/** Creates the state of a gateway that holds no lease yet. */
 export function createHolder(): Holder {
   return { round: { term: 0, step: 0 }, head: undefined, untilMs: -Infinity, nonce: 0, asks: [] }
 }
 
 /**
- * G1 and G2. The head at which a request may be answered; undefined if the request must wait for a grant.
- * @param arrivedMs any reading of the clock that was made after the request had been read from its socket
+ * Returns the head at which a request may be served, or undefined if it must wait for a lease (G1 and G2).
+ *
+ * @param arrivedMs any clock reading taken after the request was read from its socket
  */
 export function bind(holder: Holder, arrivedMs: number): FrontHead | undefined {
   return arrivedMs < holder.untilMs ? holder.head : undefined
 }
 
+/** Builds a lease request and records its send time, from which the lease will be measured (G3). */
 export function ask(holder: Holder, nowMs: number): ToCoordinator & { kind: 'ask' } {
   const nonce = ++holder.nonce
   holder.asks = [...holder.asks.slice(1 - ASKS_KEPT), { nonce, sentMs: nowMs }]
   return { kind: 'ask', round: holder.round, nonce }
 }
 
-/** Ends the grant, and those that are on their way. */
+/** Gives up the current lease and any that are still in transit. */
 export function renounce(holder: Holder): void {
   holder.untilMs = -Infinity
   holder.asks = []
 }
 
-/** @returns the reply, if the message needs one */
+/**
+ * Applies a message from the coordinator to the holder state, in place. Messages of earlier rounds are
+ * ignored.
+ *
+ * @returns the reply, if the message needs one
+ */
 export function stepHolder(holder: Holder, message: ToHolder, nowMs: number): ToCoordinator | undefined {
   if (compareRounds(message.round, holder.round) < 0) return undefined
   holder.round = message.round
@@ -58,7 +67,7 @@ export function stepHolder(holder: Holder, message: ToHolder, nowMs: number): To
       takeGrant(holder, message)
       return undefined
     case 'close':
-      holder.untilMs = -Infinity // only a grant opens it again
+      holder.untilMs = -Infinity // only a new lease allows binding again
       return ask(holder, nowMs)
     case 'take':
       return { ...ask(holder, nowMs), kind: 'report', valid: bind(holder, nowMs), high: holder.head }
@@ -70,7 +79,8 @@ function takeGrant(holder: Holder, { head, nonce, forMs }: Grant): void {
     holder.head = head
     holder.untilMs = -Infinity
   }
-  // Not from its arrival: a grant that lay in a buffer during a pause must be over when it is read.
+  // Measure from the request, not from arrival: a lease that sat in a buffer during a pause must be expired
+  // when it is read.
   const asked = holder.asks.find((one) => one.nonce === nonce)
   if (asked !== undefined) holder.untilMs = Math.max(holder.untilMs, asked.sentMs + forMs)
 }

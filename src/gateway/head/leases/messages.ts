@@ -1,16 +1,25 @@
-/** What the gateways of one front and their coordinator tell each other. No rule relies on order or delivery. */
+/**
+ * Messages of the read lease protocol between the gateways of a group and their coordinator. No rule relies
+ * on ordering or on reliable delivery.
+ */
 import type { DecidedHead } from '#chain/block/decided-head.ts'
 
-/** A head of one of the front's feeds. Its `position` is an index, which also orders heads of different feeds. */
+/**
+ * A head of one of the group's feeds. Its `position` is an index (see `indexOf`), which also orders heads of
+ * different feeds.
+ */
 export interface FrontHead extends DecidedHead {
   /** `CLUSTER/GENERATION` */
   readonly feed: string
 }
 
-/** Enough for 100 records a second over 30 years, and for 90,000 switches. */
+/** Enough for 100 records per second over 30 years, and for 90,000 feed switches. */
 const POSITIONS_PER_FEED = 1e11
 
-/** The pair (switches so far, feed position) as one number. Before the first switch it is the feed position. */
+/**
+ * Packs the pair (feed switches so far, feed position) into one number. Before the first switch it equals the
+ * feed position.
+ */
 export function indexOf(switches: number, feedPosition: number): number {
   return switches * POSITIONS_PER_FEED + feedPosition
 }
@@ -23,7 +32,10 @@ export function feedPositionOf({ position }: DecidedHead): number {
   return position % POSITIONS_PER_FEED
 }
 
-/** Replicas with `--serve verified` may name a higher block at the same position. */
+/**
+ * Compares by position, then by block number: replicas with `--serve verified` may report a higher block at
+ * the same position.
+ */
 export function isLater(a: DecidedHead, b: DecidedHead): boolean {
   return (a.position - b.position || a.head.number - b.head.number) > 0
 }
@@ -38,25 +50,28 @@ export interface Round {
   readonly step: number
 }
 
+/**
+ * Orders two rounds by term, then by step. The result is negative if `a` is earlier, and 0 if they are equal.
+ */
 export function compareRounds(a: Round, b: Round): number {
   return a.term - b.term || a.step - b.step
 }
 
 export type ToCoordinator =
-  /** Asks for a grant. In a closing round it also says that the gateway has stopped binding. */
+  /** Requests a lease. In a closing round it also confirms that the gateway has stopped binding requests. */
   | { readonly kind: 'ask'; readonly round: Round; readonly nonce: number }
   | Report
-  /** The gateway will never bind again. */
+  /** The gateway is leaving, and will never bind a request again. */
   | { readonly kind: 'leave' }
 
-/** The answer to `take`. It asks for a grant too. */
+/** The reply to `take`. It also requests a lease. */
 export interface Report {
   readonly kind: 'report'
   readonly round: Round
   readonly nonce: number
-  /** The head of a grant that has not run out. */
+  /** The head of a lease that has not expired. */
   readonly valid: FrontHead | undefined
-  /** The latest head that was ever granted to this gateway. */
+  /** The latest head that this gateway ever held a lease on. */
   readonly high: FrontHead | undefined
 }
 
@@ -64,15 +79,18 @@ export type ToHolder =
   | Grant
   /** Stop binding: the head is about to move. */
   | { readonly kind: 'close'; readonly round: Round }
-  /** A new coordinator wants a report. */
+  /** A new coordinator requests a report. */
   | { readonly kind: 'take'; readonly round: Round }
 
 export interface Grant {
   readonly kind: 'grant'
   readonly round: Round
   readonly head: FrontHead
-  /** Of the ask that it answers. With 0 it allows no answer, and only moves subscriptions. */
+  /**
+   * Nonce of the request that this lease fulfils. With 0 it allows no responses, and only advances
+   * subscriptions.
+   */
   readonly nonce: number
-  /** Counted from the sending of that ask. */
+  /** Lease duration, measured from when that request was sent. */
   readonly forMs: number
 }

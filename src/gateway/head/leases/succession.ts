@@ -1,26 +1,35 @@
-/** Whether a head of another feed may follow the served head. Two feeds have no common order, so their blocks decide. */
+/**
+ * Safety check for a feed switch: decides whether a head of another feed may follow the served head. Two
+ * feeds share no order of positions, so their blocks are compared.
+ */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
 
-/** Whether a block is on the chain of the other feed's head; undefined if its replicas cannot tell. */
+/**
+ * Returns whether a block is on the chain of the other feed's head, or undefined if its replicas cannot
+ * determine that.
+ */
 export type HasBlock = (block: BlockRef) => boolean | undefined
 
-export type Objection = 'behind' | 'lessFinal' | 'unknown' | 'beside' | 'conflict'
+export type Objection = 'behind' | 'lessFinal' | 'unknown' | 'sibling' | 'conflict'
 
-/** The objections that need no look at the chain. */
+/** Returns an objection that follows from block numbers alone, without querying the chain. */
 export function objectionByNumbers(served: DecidedHead, next: DecidedHead): Objection | undefined {
   if (next.head.number < served.head.number) return 'behind'
   return next.finalized.number < served.finalized.number ? 'lessFinal' : undefined
 }
 
-/** Undefined if users would see the same block, a descendant, or an ordinary reorganisation to a higher block. */
+/**
+ * Returns why `next` may not follow `served`, or undefined if callers would see the same block, a descendant,
+ * or an ordinary reorg to a higher block.
+ */
 export function objectionTo(served: DecidedHead, next: DecidedHead, has: HasBlock): Objection | undefined {
   const early = objectionByNumbers(served, next)
   if (early !== undefined) return early
   if (has(served.head) !== true) {
-    if (next.head.number === served.head.number) return 'beside'
+    if (next.head.number === served.head.number) return 'sibling'
     if (has(served.finalized) !== true) return has(served.finalized) === false ? 'conflict' : 'unknown'
   }
-  // The safe block may go down only with a reorganisation that removes it.
+  // The safe block may decrease only in a reorg that removes it.
   return next.safe.number < served.safe.number && has(served.safe) !== false ? 'lessFinal' : undefined
 }

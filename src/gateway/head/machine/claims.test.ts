@@ -12,7 +12,7 @@ import {
 } from './claims.ts'
 import { headIn, numberIn, printHead, replay, type Talk } from './testing/conversation.ts'
 
-test('conversations about which head is right', () => replay('claims', start))
+test('stepClaims matches the scripts in testdata/claims.txt', () => replay('claims', start))
 
 function roleOf(group: string): Role {
   return group.startsWith('m') ? 'master' : 'replica'
@@ -20,7 +20,7 @@ function roleOf(group: string): Role {
 
 function said(group: string, head: string, nowMs: number): ClaimsInput {
   const servesProven = group.startsWith('v')
-  return { kind: 'said', group, role: roleOf(group), servesProven, head: headIn(head), nowMs }
+  return { kind: 'claim', group, role: roleOf(group), servesProven, head: headIn(head), nowMs }
 }
 
 function start(): Talk {
@@ -39,7 +39,7 @@ function start(): Talk {
         numberIn(line, 'from') || 0,
         nowMs,
       )
-    // "both N …": a and b name the same head at each of these positions.
+    // "both N …": a and b report the same head at each of these positions.
     return words.slice(1).flatMap((position) => {
       for (const one of ['a', 'b']) stepClaims(view, said(one, `${position}:${position}:0`, 0))
       return count(['a', 'b'], Number(position), 0)
@@ -60,7 +60,7 @@ function print(effect: ClaimsEffect): string {
   }
 }
 
-test('while fewer than half of the groups are wrong, every order of speaking decides the right head and distrusts them alone', () => {
+test('with a wrong minority, every order of reports decides the right head and distrusts only that minority', () => {
   const groups = ['a', 'b', 'c', 'd', 'e']
   fc.assert(
     fc.property(
@@ -83,7 +83,7 @@ test('while fewer than half of the groups are wrong, every order of speaking dec
   )
 })
 
-test('a group that races ahead with positions of its own is kept in bounds and pushes nobody out', () => {
+test('a member that races ahead with its own positions uses bounded memory and displaces no other claims', () => {
   const view = createClaims()
   stepClaims(view, said('a', '5:5:0', 0))
   for (let i = 0; i < 3 * CLAIMS_KEPT_MAX; i++) stepClaims(view, said('b', `${1_000 + i}:${1_000 + i}:0`, 0))

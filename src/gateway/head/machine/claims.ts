@@ -1,14 +1,17 @@
 /**
- * Finds out which head belongs to a feed position. All replicas and masters judge one feed, so all name one head for each position; a
- * group that names another one reads another feed, has other options, or is broken. A group is one process: its threads read one store.
+ * Majority vote on which head belongs to a feed position. All replicas and masters run fork choice on the
+ * same feed, so they should report (claim) the same head for each position. A member that claims another head
+ * reads another feed, has different options, or is faulty. In this file a group is one member process, whose
+ * threads share a store; it is unrelated to a gateway group.
  *
- * More than half of the voting groups decide a position, or fewer whose claim a master confirms. Every voter counts, also one that has
- * not spoken of the position yet, so the first to speak decides nothing. One replica alone does not overrule a master. A group in the
- * minority is distrusted until it has agreed with several decisions. Its vote still counts: after a wrong start the right groups could
- * not become the majority otherwise.
+ * A position is decided by more than half of the voting groups, or by fewer if a master confirms their claim.
+ * Every voter counts towards the total, even before it reports the position, so being first decides nothing.
+ * A single replica cannot overrule a master. A group in the minority is distrusted until it has agreed with
+ * several decisions. Its vote still counts, because otherwise the correct groups could never become the
+ * majority after a wrong start.
  *
- * Replicas that serve proven blocks only name an older head than the feed decided, while masters name the decided one. A master neither
- * confirms nor contradicts an older head.
+ * Replicas that serve only proven blocks claim an older head than the feed decided, while masters claim the
+ * decided one. A master neither confirms nor contradicts an older head.
  */
 import { countVotes } from '#lib/quorum.ts'
 import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
@@ -18,9 +21,14 @@ import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
  * behind.
  */
 export const WORD_WITHIN_MS = 1_000
-/** Decisions with which a distrusted group must agree, one after the other, before it is asked again. */
+/**
+ * Number of consecutive decisions that a distrusted group must agree with before it receives requests again.
+ */
 export const AGREEMENTS_TO_RETURN = 8
-/** Claims kept of each group, the newest. A slower group is compared with them when it comes to the same positions. */
+/**
+ * Number of recent claims kept per group. A slower group is compared with them when it reaches the same
+ * positions.
+ */
 export const CLAIMS_KEPT_MAX = 64
 
 export type Role = 'replica' | 'master'
@@ -29,10 +37,10 @@ interface Claim {
   readonly head: DecidedHead
   /** The head may be older than the one that the feed decided. */
   readonly mayBeOlder: boolean
-  /** Equal for equal heads. */
+  /** Identifies the head: equal heads have equal keys. */
   readonly key: string
   readonly saidMs: number
-  /** The decision that this claim was compared with last. */
+  /** Key of the decision that this claim was last compared with. */
   judgedBy: string | undefined
 }
 
@@ -40,30 +48,30 @@ interface Group {
   readonly role: Role
   readonly claims: Map<number, Claim>
   newest: number
-  /** Its claim has been a decision at least once. */
+  /** True once one of its claims has matched a decision. */
   hasAgreed: boolean
-  /** Decisions to agree with before it is trusted; 0 for a trusted group. */
+  /** Number of decisions that it must still agree with before it is trusted; 0 for a trusted group. */
   owes: number
 }
 
 export interface Claims {
   readonly groups: Map<string, Group>
-  /** Positions that a group has named since the last count. */
+  /** Positions that were claimed since the last count. */
   readonly named: Set<number>
 }
 
 export type ClaimsInput =
   | {
-      readonly kind: 'said'
+      readonly kind: 'claim'
       readonly group: string
       readonly role: Role
-      /** Of a replica: it names no head above its newest proven block. */
+      /** Set for a replica that reports no head above its newest proven block. */
       readonly servesProven?: boolean
       readonly head: DecidedHead
       readonly nowMs: number
     }
   | { readonly kind: 'left'; readonly group: string }
-  /** Counts what is said of the positions from `from` on. */
+  /** Counts the votes for all positions starting at `from`. */
   | {
       readonly kind: 'count'
       readonly voters: ReadonlySet<string>
@@ -71,9 +79,9 @@ export type ClaimsInput =
       readonly nowMs: number
     }
 
-/** Decided and undecided positions come in ascending order, at every count. */
+/** Every count emits the decided and undecided positions in ascending order. */
 export type ClaimsEffect =
-  /** `sinceMs`: when the first trusted voter named the position; Infinity where none has. */
+  /** `sinceMs` is when the first trusted voter claimed the position, or Infinity if none has. */
   | {
       readonly kind: 'decided'
       readonly position: number
@@ -97,7 +105,10 @@ export function isTrusted(view: Claims, group: string): boolean {
   return (view.groups.get(group)?.owes ?? 0) === 0
 }
 
-/** The group is trusted, and it names this head or has passed it without naming another one. A new group is first compared with a decision. */
+/**
+ * Returns true if the group is trusted, and claims this head or has passed it without claiming another. A new
+ * group must first agree with a decision.
+ */
 export function vouchesFor(view: Claims, name: string, head: DecidedHead): boolean {
   const group = view.groups.get(name)
   if (group === undefined || group.owes > 0) return false
@@ -107,7 +118,7 @@ export function vouchesFor(view: Claims, name: string, head: DecidedHead): boole
 
 export function stepClaims(view: Claims, input: ClaimsInput): readonly ClaimsEffect[] {
   switch (input.kind) {
-    case 'said':
+    case 'claim':
       take(view, input)
       return []
     case 'left':
@@ -120,7 +131,7 @@ export function stepClaims(view: Claims, input: ClaimsInput): readonly ClaimsEff
 
 function take(
   view: Claims,
-  { group: name, role, servesProven = false, head, nowMs }: ClaimsInput & { kind: 'said' },
+  { group: name, role, servesProven = false, head, nowMs }: ClaimsInput & { kind: 'claim' },
 ): void {
   const group = view.groups.get(name) ?? {
     role,
@@ -148,7 +159,7 @@ function count(
   view.named.clear()
   for (const { claims, newest } of view.groups.values()) {
     if (claims.has(from)) positions.add(from)
-    // Most statuses name the served head, and nothing later.
+    // Most statuses report the served head and nothing later.
     if (newest > from) for (const position of claims.keys()) if (position > from) positions.add(position)
   }
   const effects: ClaimsEffect[] = []
@@ -165,10 +176,10 @@ function count(
   return effects
 }
 
-/** All that is said of one position. */
+/** All claims for one position. */
 interface Said {
   readonly byVoter: Map<string, string>
-  /** Claims of trusted masters that speak of a head that a voter names. */
+  /** Claims of trusted masters that can confirm or contradict a voter's claim. */
   readonly byMaster: Set<string>
   /** One claim for each head. */
   readonly heads: Map<string, Claim>
@@ -199,12 +210,12 @@ function saidOf({ groups }: Claims, position: number, voters: ReadonlySet<string
   return said
 }
 
-/** Whether a master's claim can confirm or contradict what a replica names. */
+/** Returns whether a master's claim can confirm or contradict a replica's claim. */
 function speaksOf(master: Claim, { head, mayBeOlder }: Claim): boolean {
   return !mayBeOlder || head.head.number >= master.head.head.number
 }
 
-/** The key of the head that belongs to the position, once that is known. */
+/** Returns the key of the head that belongs to the position, or undefined while it is undecided. */
 function decide(
   view: Claims,
   { byVoter, byMaster }: Said,
@@ -219,14 +230,15 @@ function decide(
   const named = new Set(byVoter.values())
   const confirmed = [...named].filter((key) => byMaster.has(key))
   if (confirmed.length > 0) return confirmed.length === 1 ? confirmed[0] : undefined
-  // Without a master, one stuck replica of two would stop the head. So half suffice when the other half is not merely a moment late.
+  // Without a master, one stuck replica out of two would stall the head. So half of the votes suffice if the
+  // other half has really fallen behind.
   const isHalf =
     named.size === 1 && !isOpposed && 2 * byVoter.size === voters.size && isReached(view, position)
   const others = [...voters].filter((name) => !byVoter.has(name))
   return isHalf && others.every((name) => isBehind(view, name, nowMs)) ? [...named][0] : undefined
 }
 
-/** True if the position is plausible: a master has reached it, or no master is linked. */
+/** Returns true if the position is plausible: a master has reached it, or no master is connected. */
 function isReached({ groups }: Claims, position: number): boolean {
   const masters = [...groups.values()].filter(({ role }) => role === 'master')
   return masters.length === 0 || masters.some(({ newest }) => newest >= position)
@@ -251,7 +263,9 @@ function isContradicted({ groups }: Claims, name: string): boolean {
   return !isConfirmed
 }
 
-/** Another group has named a later position than this one, and this one has had the time to follow. */
+/**
+ * Returns true if another group has claimed a later position and this group has had enough time to follow.
+ */
 function isBehind({ groups }: Claims, name: string, nowMs: number): boolean {
   const newest = groups.get(name)?.newest ?? -1
   for (const other of groups.values()) {
@@ -262,7 +276,7 @@ function isBehind({ groups }: Claims, name: string, nowMs: number): boolean {
   return false
 }
 
-/** Compares every claim of the position with the decision, once. */
+/** Compares each claim for the position with the decision, once, and updates which groups are trusted. */
 function judge({ groups }: Claims, position: number, decision: Claim, effects: ClaimsEffect[]): void {
   const { key } = decision
   for (const [name, group] of groups) {

@@ -2,7 +2,7 @@ import { test } from 'node:test'
 import { createFlip, stepFlip } from './flip.ts'
 import { headIn, printHead, replay, type Talk } from './testing/conversation.ts'
 
-test('conversations about what may be served', () => replay('flip', start))
+test('stepHeadSwitch matches the scripts in testdata/flip.txt', () => replay('flip', start))
 
 function start(): Talk {
   const view = createFlip()

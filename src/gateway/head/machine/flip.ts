@@ -1,22 +1,23 @@
 /**
- * Decides what may be served. It stands between heads that are decided and held by enough replicas, and the
- * requests of users. Nothing is served below the feed's end as read after this gateway started; earlier runs
- * served nothing above that end. The served position and the finalized number never decrease.
+ * Head switch: the monotonicity check that a head must pass to be served, once it is decided and enough
+ * replicas have it. Nothing is served below the end of the feed as read after this gateway started, because
+ * earlier runs may have served up to that end. The served position and the finalized block number never
+ * decrease.
  *
- * A single gateway serves such a head at once. Among several gateways it is only a proposal, and `grants/`
- * moves all of them together.
+ * A standalone gateway serves such a head at once. In a gateway group it is only a proposal, and the protocol
+ * in `../leases/` switches all gateways together.
  */
 import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
 
 export interface Flip {
   /** The first position that may be served; undefined until the feed's end is known and applied. */
   from: number | undefined
-  /** Undefined means "not now": requests wait. */
+  /** Undefined until a head can be served. Requests wait until then. */
   served: DecidedHead | undefined
 }
 
 export type FlipInput =
-  /** A replica has applied the feed to its end, and this position decided its head. */
+  /** A replica has applied the feed up to its end, and its head was decided at this position. */
   | { readonly kind: 'endApplied'; readonly position: number }
   | { readonly kind: 'propose'; readonly head: DecidedHead }
 
@@ -40,8 +41,8 @@ export function stepFlip(view: Flip, input: FlipInput): readonly FlipEffect[] {
 }
 
 /**
- * A different head at the served position is a correction: the groups have overruled an earlier minority
- * claim.
+ * Returns whether a head may be served next. A different head at the served position is a correction: the
+ * majority has overruled an earlier minority claim.
  */
 function mayFollow({ from, served }: Flip, head: DecidedHead): boolean {
   if (from === undefined || head.position < from) return false

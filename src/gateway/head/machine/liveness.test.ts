@@ -2,7 +2,7 @@ import { test } from 'node:test'
 import { createLiveness, isAlive, type LivenessInput, livenessTickMs, stepLiveness } from './liveness.ts'
 import { numberIn, replay, type Talk } from './testing/conversation.ts'
 
-test('conversations about silence', () => replay('liveness', start))
+test('stepLiveness matches the scripts in testdata/liveness.txt', () => replay('liveness', start))
 
 function start(): Talk {
   const view = createLiveness()

@@ -1,24 +1,27 @@
 /**
- * Tracks which replicas are silent. Each status is a sign of life, and only a tick declares a replica silent.
- * Other inputs do not, because after a pause of this process unread statuses may still wait in the sockets.
- * The first tick that finds a replica overdue only suspects it. The next one follows at once, and in between
- * all waiting sockets are read.
+ * Failure detector for replicas. Every status counts as a heartbeat, and only a tick declares a replica
+ * silent. Other inputs do not, because after a pause of this process unread statuses may still be waiting in
+ * the sockets. The first tick that finds a replica overdue only suspects it. The next tick follows
+ * immediately, and all ready sockets are read in between.
  */
 
-/** Three link heartbeats: a replica silent for longer is asked nothing. */
+/** Three link heartbeats. A replica that is silent for longer receives no requests. */
 export const SILENT_MS = 300
-/** From suspecting a replica to the next tick. A timer this short fires after the sockets that were ready before it have been read. */
+/**
+ * Delay from suspecting a replica to the next tick. A timer this short fires after the sockets that were
+ * already ready have been read.
+ */
 const SUSPECT_MS = 1
 
 export interface Liveness {
-  /** When each living replica was heard last. */
+  /** Time of the last status from each live replica. */
   readonly heardMs: Map<string, number>
   readonly suspects: Set<string>
 }
 
 export type LivenessInput =
   | { readonly kind: 'heard'; readonly id: string; readonly nowMs: number }
-  /** Not watched any more. */
+  /** Stops monitoring the replica. */
   | { readonly kind: 'left'; readonly id: string }
   | { readonly kind: 'tick'; readonly nowMs: number }
 
@@ -26,7 +29,7 @@ export function createLiveness(): Liveness {
   return { heardMs: new Map(), suspects: new Set() }
 }
 
-/** The replicas that have just fallen silent. */
+/** Applies one input, and returns the replicas that were just declared silent. */
 export function stepLiveness(view: Liveness, input: LivenessInput): readonly string[] {
   if (input.kind === 'tick') return findSilent(view, input.nowMs)
   view.suspects.delete(input.id)
@@ -39,7 +42,7 @@ export function isAlive(view: Liveness, id: string): boolean {
   return view.heardMs.has(id)
 }
 
-/** When the next tick is needed; Infinity where no replica lives. */
+/** Returns when the next tick is needed, or Infinity if no replica is alive. */
 export function livenessTickMs({ heardMs }: Liveness, nowMs: number): number {
   return Math.max(Math.min(...heardMs.values()) + SILENT_MS, nowMs + SUSPECT_MS)
 }

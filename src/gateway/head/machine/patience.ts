@@ -1,8 +1,11 @@
-/** How long other replicas may hold back a head that one replica has: a share of the block time, which is learned from the served heads. */
+/**
+ * Quorum timeout: how long a head that one replica has may wait for the other replicas. It is a fraction of
+ * the block time, which is estimated from the served heads.
+ */
 
 const PATIENCE_BLOCK_TIMES = 0.25
 export const PATIENCE_MS_MIN = 25
-/** Also until the block time is known. */
+/** The upper bound, which also applies until the block time is known. */
 export const PATIENCE_MS_MAX = 100
 /**
  * The block time is the median of the kept intervals. A minimum number is required, because a burst after a
@@ -12,9 +15,9 @@ const INTERVALS_KEPT = 16
 const INTERVALS_MIN = 4
 
 export interface Pace {
-  /** The highest served number, and when it was served first. */
+  /** The highest served block number, and when it was first served. */
   highest: { readonly number: number; readonly ms: number } | undefined
-  /** Between the newest blocks, in milliseconds. */
+  /** Intervals between the newest blocks, in milliseconds. */
   readonly intervals: number[]
 }
 

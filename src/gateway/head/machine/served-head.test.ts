@@ -17,7 +17,8 @@ import { block, headIn, numberIn, printHead, replay, type Talk } from './testing
 
 const NONCE = 7
 
-test('conversations about the served head', () => replay('served-head', start))
+test('the served-head machine matches the scripts in testdata/served-head.txt', () =>
+  replay('served-head', start))
 
 function start(): Talk {
   const view = createServedHead(NONCE)
@@ -39,7 +40,10 @@ function parse(line: string): HeadInput {
   }
 }
 
-/** `r1/2` is the second stream of r1. Names that begin with m are masters, with v replicas that serve proven blocks only. */
+/**
+ * Builds a status. `r1/2` is the second stream of r1. Names that start with m are masters, and those that
+ * start with v are replicas that serve only proven blocks.
+ */
 function status(id: string, head: DecidedHead, nowMs: number): HeadInput & { kind: 'status' } {
   const group = id.split('/')[0] as string
   const role = id.startsWith('m') ? 'master' : 'replica'
@@ -69,7 +73,9 @@ function print(effect: HeadEffect): string {
   }
 }
 
-/** A feed in which each position decides a head: growth, reorgs to lower numbers, finality that only rises. */
+/**
+ * A feed in which each position decides a head, with growth, reorgs to lower numbers, and monotonic finality.
+ */
 const feedArbitrary = fc
   .array(fc.record({ growth: fc.integer({ min: -2, max: 3 }), finalize: fc.boolean() }), {
     minLength: 5,
@@ -107,7 +113,7 @@ const actionArbitrary = fc.record({
 })
 type Action = { replica: number; what: (typeof WHATS)[number]; by: number; waitMs: number }
 
-test('whatever replicas report, lose and delay, the served head steps forward only and only holders are asked', () => {
+test('the served head is monotonic and only its holders are routable, under any reports, losses and delays', () => {
   let served = 0
   fc.assert(
     fc.property(
@@ -122,7 +128,7 @@ test('whatever replicas report, lose and delay, the served head steps forward on
   assert(served > 100, `the property exercises moves of the head: ${served}`)
 })
 
-test('where a master speaks, no head that one wrong replica of three names is ever served', () => {
+test('with a master connected, the head of one wrong replica out of three is never served', () => {
   let served = 0
   fc.assert(
     fc.property(
@@ -137,7 +143,9 @@ test('where a master speaks, no head that one wrong replica of three names is ev
   assert(served > 100, `the property exercises moves of the head: ${served}`)
 })
 
-/** Four streams of three replicas, whose timers fire in time. Checks the promises after each input. */
+/**
+ * Simulates four streams of three replicas with punctual timers, and checks the invariants after each input.
+ */
 class Play {
   readonly #feed: readonly DecidedHead[]
   readonly #isOneWrong: boolean
@@ -156,7 +164,7 @@ class Play {
     this.#isOneWrong = who === 'replica 0 is wrong'
   }
 
-  /** How often the head moved. */
+  /** Runs the actions, and returns how often the head moved. */
   run(actions: readonly Action[]): number {
     for (const action of actions) {
       this.#wait(action.waitMs)
@@ -191,7 +199,7 @@ class Play {
     }
     if (what === 'lose') {
       this.#heardMs[replica] = Number.NEGATIVE_INFINITY
-      applied[replica] = Math.max(0, at - by) // it comes back from an older store
+      applied[replica] = Math.max(0, at - by) // it restarts from an older store
       return this.#input({ kind: 'lost', id: `${replica}`, nowMs })
     }
     const head = this.#feed[(applied[replica] ?? 0) - 1]
@@ -236,7 +244,7 @@ class Play {
   }
 }
 
-test('how long one replica waits for the others follows the block time, within its bounds', () => {
+test('the quorum timeout follows the block time, within its bounds', () => {
   for (const [blockMs, patienceMs] of [
     [50, PATIENCE_MS_MIN],
     [250, 62.5],
@@ -255,7 +263,7 @@ test('how long one replica waits for the others follows the block time, within i
       for (const id of ['a', 'b', 'c']) hear(id, number)
     }
     nowMs += blockMs
-    for (const id of ['b', 'c']) hear(id, 7) // alive, and not further
+    for (const id of ['b', 'c']) hear(id, 7) // alive, but not advancing
     hear('m', 8)
     assert.ok(!isServed(hear('a', 8)), 'one of three')
     const tick = (atMs: number): HeadEffect[] => step(view, { kind: 'tick', nowMs: atMs })

@@ -1,12 +1,12 @@
 /**
- * Decides what a gateway calls latest (architecture §10). It stands between the statuses of replicas and
- * masters and the requests of users. It combines three machines: `liveness.ts` knows which replicas are
- * silent, `claims.ts` which head belongs to a feed position, and `flip.ts` what may be served. This file
- * requests the feed's end and proposes decided heads. A head is proposed as soon as half of the live replicas
- * hold it, or one has held it for a learned time (`patience.ts`).
+ * State machine that derives the served head, the block that a gateway calls `latest`, from the statuses of
+ * replicas and masters (see README.md). It combines three machines: `liveness.ts` detects silent replicas,
+ * `claims.ts` decides which head belongs to a feed position, and `head-switch.ts` enforces monotonicity. This
+ * file requests the end of the feed and proposes decided heads. A head is proposed once half of the live
+ * replicas have it, or once one has had it for the quorum timeout (`quorum-timeout.ts`).
  *
- * A replica at a later position holds every earlier head as well, from its history. After a reorganisation
- * away from a head the replica says that it does not hold it, and another one is asked.
+ * A replica at a later position can also serve every earlier head from its history. If a reorg has removed
+ * that head, the replica responds that it does not have it, and another replica is tried.
  */
 import { covers } from '#chain/part.ts'
 import { type ClaimsEffect, stepClaims, WORD_WITHIN_MS } from './claims.ts'
@@ -28,24 +28,24 @@ import {
   votersAt,
 } from './streams.ts'
 
-/** The feed's end is asked for again after this. */
+/** Retry interval for requesting the end of the feed. */
 export const ASK_AGAIN_MS = 500
 
 export type HeadInput =
   | ({ readonly kind: 'status' } & Status)
   | { readonly kind: 'lost'; readonly id: string; readonly nowMs: number }
-  /** One past the feed's last position, read after the ask with this nonce. */
+  /** One past the last position of the feed, read after the request with this nonce. */
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number; readonly nowMs: number }
-  /** Reads the feed's end again, as after a start. No later head is served until it is applied. */
+  /** Requests the end of the feed again, as at startup. No later head is served until that end is applied. */
   | { readonly kind: 'readEnd'; readonly nonce: number; readonly nowMs: number }
   | { readonly kind: 'tick'; readonly nowMs: number }
 
 export type HeadEffect =
   | { readonly kind: 'serve'; readonly head: DecidedHead }
   | { readonly kind: 'askFeedEnd'; readonly id: string; readonly nonce: number }
-  /** This stream has been silent: give up on what it was asked. */
+  /** This stream is silent: abandon its requests in flight. */
   | { readonly kind: 'evict'; readonly id: string }
-  /** The group named another head than the decided one, and its streams are asked nothing until `trust`. */
+  /** The member claimed a head other than the decided one. Its streams receive no requests until `trust`. */
   | {
       readonly kind: 'distrust'
       readonly group: string
@@ -53,19 +53,24 @@ export type HeadEffect =
       readonly streams: readonly string[]
     }
   | { readonly kind: 'trust'; readonly group: string }
-  /** A later head is there and cannot be served; `released` follows when it can. */
+  /** The head is stalled: a later head exists but cannot be served. `released` follows when it can. */
   | { readonly kind: 'held'; readonly position: number; readonly why: HeldWhy }
   | { readonly kind: 'released' }
   | { readonly kind: 'arm'; readonly atMs: number }
 
-/** Groups name different heads; too few name one; or its finalized block is below the served one, or no trusted replica holds it. */
+/**
+ * Why the head is stalled:
+ * - `disputed`: members claim different heads.
+ * - `unconfirmed`: too few members claim the head.
+ * - `refused`: its finalized block is below the served one, or no trusted replica has it.
+ */
 export type HeldWhy = 'disputed' | 'unconfirmed' | 'refused'
 
 export interface ServedHead extends Streams {
   nonce: number
   readonly flip: Flip
   readonly pace: Pace
-  /** The feed's end at the start; nothing is served before it is known. */
+  /** The end of the feed at startup. Nothing is served until it is known. */
   startEnd: number | undefined
   askedMs: number
   movedMs: number
@@ -73,7 +78,11 @@ export interface ServedHead extends Streams {
   armedMs: number
 }
 
-/** @param nonce random, so that replies to an earlier run of the gateway are ignored */
+/**
+ * Creates the initial state.
+ *
+ * @param nonce a random number, so that replies to an earlier run of the gateway are ignored
+ */
 export function createServedHead(nonce: number): ServedHead {
   return {
     ...createStreams(),
@@ -88,7 +97,7 @@ export function createServedHead(nonce: number): ServedHead {
   }
 }
 
-/** What requests are bound to; undefined means "not now". */
+/** Returns the head that requests are bound to, or undefined if they must wait. */
 export function servedHead(view: ServedHead): DecidedHead | undefined {
   return view.flip.served
 }
@@ -98,14 +107,14 @@ export function hasReachedEnd({ flip: { from, served } }: ServedHead): boolean {
   return from !== undefined && served !== undefined && served.position >= from
 }
 
-/** Streams that may be asked at the served head; none while nothing is served. */
+/** Returns the ids of the streams that can serve the served head; none while no head is served. */
 export function holders(view: ServedHead): string[] {
   const served = servedHead(view)
   if (served === undefined) return []
   return holdersOf(view, served).map(([id]) => id)
 }
 
-/** Replicas that such streams belong to. */
+/** Counts the replicas that can serve the served head. */
 export function countHoldingReplicas(view: ServedHead): number {
   const served = servedHead(view)
   if (served === undefined) return 0
@@ -117,7 +126,7 @@ export function step(view: ServedHead, input: HeadInput): HeadEffect[] {
   const { nowMs } = input
   switch (input.kind) {
     case 'status':
-      if (!takeStatus(view, input)) return effects // what time changes, ticks find out
+      if (!takeStatus(view, input)) return effects // ticks handle whatever changes with time alone
       break
     case 'lost':
       loseStream(view, input.id)
@@ -153,7 +162,7 @@ function askForEnd(view: ServedHead, nowMs: number, effects: HeadEffect[]): void
 
 type Head = Extract<ClaimsEffect, { kind: 'decided' | 'undecided' }>
 
-/** The served position and all later ones that a voter has named. */
+/** Counts the votes for the served position and for all later positions that a voter has claimed. */
 function countClaims(view: ServedHead, nowMs: number, effects: HeadEffect[]): readonly Head[] {
   const heads: Head[] = []
   const voters = votersAt(view, nowMs)
@@ -166,7 +175,7 @@ function countClaims(view: ServedHead, nowMs: number, effects: HeadEffect[]): re
   return heads
 }
 
-/** The newest head that may be served and that enough replicas hold. */
+/** Proposes the newest head that may be served and that enough replicas have. */
 function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effects: HeadEffect[]): void {
   const able = askable(view)
   const end = view.startEnd
@@ -190,13 +199,16 @@ function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effect
   }
 }
 
-/** Replicas with `--serve state` or `--serve index` cannot stand in for each other. */
+/**
+ * Returns true if moving to `next` would leave a part of the chain without a replica. Replicas with `--serve
+ * state` and `--serve index` cannot substitute for each other.
+ */
 function losesPart(view: ServedHead, next: DecidedHead): boolean {
   const served = servedHead(view)
   return served !== undefined && !covers(partOf(holdersOf(view, next)), partOf(holdersOf(view, served)))
 }
 
-/** An operator must know when a later head waits for longer than groups need to agree. */
+/** Reports a stall when a later head has been waiting for longer than members need to agree. */
 function judgeHold(view: ServedHead, heads: readonly Head[], nowMs: number, effects: HeadEffect[]): void {
   const waiting = view.flip.from === undefined ? [] : waitingHeads(view, heads)
   const late = waiting.find(({ sinceMs }) => nowMs >= Math.max(sinceMs, view.movedMs) + WORD_WITHIN_MS)
@@ -216,7 +228,7 @@ function waitingHeads(view: ServedHead, heads: readonly Head[]): readonly Head[]
   return heads.filter(({ position }) => position > served)
 }
 
-/** One deadline at a time: the earliest at which time alone changes something. */
+/** Arms a single timer for the earliest deadline at which time alone changes the state. */
 function arm(view: ServedHead, heads: readonly Head[], nowMs: number, effects: HeadEffect[]): void {
   const deadlines = [livenessTickMs(view.liveness, nowMs)]
   for (const { sinceMs } of waitingHeads(view, heads))
@@ -227,7 +239,7 @@ function arm(view: ServedHead, heads: readonly Head[], nowMs: number, effects: H
     )
   if (view.startEnd === undefined) deadlines.push(view.askedMs + ASK_AGAIN_MS)
   const atMs = Math.min(...deadlines.filter((deadline) => deadline > nowMs))
-  if (atMs >= view.armedMs) return // the armed one comes first and arms again
+  if (atMs >= view.armedMs) return // the armed timer fires first and re-arms
   view.armedMs = atMs
   effects.push({ kind: 'arm', atMs })
 }

@@ -1,29 +1,38 @@
-/** The streams to replicas and masters: which have a vote, and which may be asked. */
+/**
+ * Tracks the status streams from replicas and masters: which of them may vote on heads, and which may receive
+ * requests.
+ */
 import { type NeededPart, type Part, unionOf } from '#chain/part.ts'
 import { type Claims, createClaims, isTrusted, type Role, stepClaims, vouchesFor } from './claims.ts'
 import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
 import { createLiveness, isAlive, type Liveness, stepLiveness } from './liveness.ts'
 
-/** A silent replica keeps its vote for this long. Otherwise a wrong replica would decide alone as soon as the others pause. */
+/**
+ * A silent replica keeps its vote for this long. Otherwise a faulty replica would decide alone as soon as the
+ * others pause.
+ */
 const VOTE_KEPT_MS = 10_000
 
 export interface Status {
-  /** One stream of a replica, which can be asked by itself; or a master. */
+  /** Identifies a master, or one stream of a replica. Each stream receives requests independently. */
   readonly id: string
-  /** Streams of one group are threads of one process over one store, and weigh as one. */
+  /** The member process. Streams of one group are threads over the same store, and count as one vote. */
   readonly group: string
-  /** A master confirms heads. It never holds one, and has no weight. */
+  /** A master only confirms heads. It serves none and has no vote. */
   readonly role: Role
-  /** Of a replica: it names no head above its newest proven block. */
+  /** Set for a replica that reports no head above its newest proven block. */
   readonly servesProven?: boolean
-  /** Undefined for all. */
+  /** The part of the chain that it stores. Undefined means all of it. */
   readonly holds?: Part | undefined
   /** Every head decided before this feed position is applied. */
   readonly applied: number
   readonly head: DecidedHead
-  /** Heads that it has passed since its last status. Otherwise two groups that skip different positions would never agree. */
+  /**
+   * Heads that it has passed since its last status. Without them, two members that skip different positions
+   * would never agree.
+   */
   readonly passed?: readonly DecidedHead[]
-  /** False while it catches up or drains. */
+  /** False while it is catching up or draining. */
   readonly routable: boolean
   readonly nowMs: number
 }
@@ -34,13 +43,13 @@ export interface Stream {
   readonly holds: Part
   readonly applied: number
   readonly head: DecidedHead
-  /** It has a vote while it serves. */
+  /** When its vote expires. Only a routable replica has a vote. */
   readonly votesUntilMs: number
 }
 
 export interface Streams {
   readonly streams: Map<string, Stream>
-  /** Replicas that serve. Masters, and replicas that catch up or drain, are not watched. */
+  /** Monitors routable replicas only: not masters, nor replicas that are catching up or draining. */
   readonly liveness: Liveness
   readonly claims: Claims
 }
@@ -51,7 +60,7 @@ export function createStreams(): Streams {
   return { streams: new Map(), liveness: createLiveness(), claims: createClaims() }
 }
 
-/** Whether the status says anything new. Most only show that a replica lives. */
+/** Records a status, and returns whether it contains anything new. Most statuses are only heartbeats. */
 export function takeStatus(view: Streams, status: Status): boolean {
   const { id, group, role, servesProven = false, applied, head, passed = [], routable, nowMs } = status
   const isVoter = routable && role === 'replica'
@@ -73,11 +82,14 @@ export function takeStatus(view: Streams, status: Status): boolean {
   stepLiveness(view.liveness, { kind: isVoter ? 'heard' : 'left', id, nowMs })
   if (routable && !isRepeated)
     for (const one of [...passed, head])
-      stepClaims(view.claims, { kind: 'said', group, role, servesProven, head: one, nowMs })
+      stepClaims(view.claims, { kind: 'claim', group, role, servesProven, head: one, nowMs })
   return !isRepeated
 }
 
-/** The group is gone with its last stream, and its claims with it: a restarted replica is judged anew. */
+/**
+ * Removes a stream. A member's claims are dropped with its last stream, so a restarted replica starts with a
+ * clean record.
+ */
 export function loseStream(view: Streams, id: string): void {
   const group = view.streams.get(id)?.group
   view.streams.delete(id)
@@ -90,7 +102,7 @@ export function votersAt({ streams }: Streams, nowMs: number): ReadonlySet<strin
   return groupsOf([...streams].filter(([, { votesUntilMs }]) => nowMs < votesUntilMs))
 }
 
-/** Living replicas that have told the truth. */
+/** Returns the streams of live, trusted replicas. */
 export function askable({ streams, liveness, claims }: Streams): readonly Entry[] {
   return [...streams].filter(([id, { group }]) => isAlive(liveness, id) && isTrusted(claims, group))
 }
@@ -103,12 +115,12 @@ export function groupsOf(entries: readonly Entry[]): ReadonlySet<string> {
   return new Set(entries.map(([, { group }]) => group))
 }
 
-/** What these replicas hold together. */
+/** Returns the union of the parts of the chain that these replicas store. */
 export function partOf(entries: readonly Entry[]): NeededPart {
   return entries.reduce<NeededPart>((sum, [, { holds }]) => unionOf(sum, holds), 'headers')
 }
 
-/** Living replicas that can answer at this head, and do not contradict it. */
+/** Returns the holders of a head: the streams of live replicas that can serve it and do not contradict it. */
 export function holdersOf({ streams, liveness, claims }: Streams, head: DecidedHead): readonly Entry[] {
   return [...streams].filter(
     ([id, stream]) =>

@@ -1,7 +1,11 @@
-/** CRC-32C (Castagnoli), 4 GB/s: the checksum of the embedded log's records. */
+/** CRC-32C (Castagnoli), the checksum of records in the embedded log. It runs at about 4 GB/s. */
 import { crc32c } from '@node-rs/crc32'
 
-/** @param seed checksum of the preceding bytes, to continue it */
+/**
+ * Computes the CRC-32C of `bytes`.
+ *
+ * @param seed the checksum of the preceding bytes, to compute it incrementally
+ */
 export function checksum(bytes: Uint8Array, seed?: number): number {
   return crc32c(bytes, seed)
 }

@@ -1,10 +1,11 @@
-/** The real clock. */
+/** The Clock implementation on the system clock and Node's timers. */
 import { performance } from 'node:perf_hooks' // the global is a getter
 import type { Clock } from '#io/clock.ts'
 
-/** Longer delays than this wrap in Node's timers. */
+/** Longer delays overflow Node's timers. */
 const DELAY_MS_MAX = 2_147_483_647
 
+/** Creates a Clock on `Date.now`, `performance.now` and `setTimeout`. */
 export function createClock(): Clock {
   return {
     wallMs: () => Date.now(),

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { createSweeper } from './sweeper.ts'
 
-/** @returns the number of connections that each slice has closed */
+/** Runs a sweep and returns the number of connections that each time slice closed. */
 function slicesOf(t: TestContext, connections: number): number[] {
   t.mock.timers.enable({ apis: ['setTimeout'] })
   let nowMs = 0
@@ -19,10 +19,10 @@ function slicesOf(t: TestContext, connections: number): number[] {
   return slices.slice(0, -1)
 }
 
-test('two thousand connections that time out together are closed one at a time', (t) => {
+test('the sweeper closes 2,000 simultaneous timeouts one per time slice', (t) => {
   assert.deepEqual(slicesOf(t, 2_000), Array(2_000).fill(1))
 })
 
-test('ten times as many connections take no more slices', (t) => {
+test('the sweeper needs no more time slices for ten times as many connections', (t) => {
   assert.deepEqual(slicesOf(t, 20_000), Array(2_000).fill(10))
 })

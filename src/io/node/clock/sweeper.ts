@@ -1,6 +1,7 @@
 /**
- * Sweeps all connections in short slices, with pauses between them. Thousands that came together time out together, and
- * a ping or a close for each would delay requests and notifications.
+ * Visits all connections in short time slices with pauses in between. Thousands of connections that opened
+ * together also time out together, and pinging or closing them all at once would delay requests and
+ * notifications.
  */
 import { performance } from 'node:perf_hooks'
 
@@ -9,7 +10,10 @@ const PAUSE_MS = 2
 /** Slices grow with the number of connections, so that a sweep ends in a few seconds, even if all of them time out. */
 const SLICES_MAX = 2_000
 
-/** @returns begins a sweep, unless one is running. `sweep` may get a connection that has closed since it began. */
+/**
+ * Creates a function that starts a sweep, unless one is already running. `sweep` may receive a connection
+ * that has closed since the sweep started.
+ */
 export function createSweeper<T>(connections: Iterable<T>, sweep: (connection: T) => void): () => void {
   let rest: T[] = []
   let sliceMin = 0

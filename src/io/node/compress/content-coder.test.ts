@@ -14,7 +14,7 @@ const WHOLE_MAX = 2
 const LONG = JSON.stringify(Array.from({ length: 30_000 }, (_, i) => ({ number: i, name: 'é' })))
 const JSON_TYPE = { 'content-type': 'application/json' }
 
-/** By the target of the request. */
+/** Responses by request target. */
 let answers: Record<string, () => HttpResponse | Promise<HttpResponse>> = {}
 let listener: HttpListener
 const broken: unknown[] = []
@@ -51,7 +51,7 @@ function streamOf(pieces: readonly (Parts | Error)[], more: Partial<ByteStream> 
   }
 }
 
-test('a long answer is compressed as its client accepts it, and its length is known', async () => {
+test('a large response is compressed with an accepted coding and has a Content-Length', async () => {
   let taken = 0
   answers = {
     text: () => ({ status: 200, headers: JSON_TYPE, body: LONG }),
@@ -79,14 +79,14 @@ test('a long answer is compressed as its client accepts it, and its length is kn
   }
 })
 
-test('a handler hears that its compressed answer was sent', async () => {
+test('sent is called for a compressed response', async () => {
   const sent = Promise.withResolvers<void>()
   answers = { text: () => ({ status: 200, headers: JSON_TYPE, body: LONG, sent: sent.resolve }) }
   assert.equal((await get('text')).headers['content-encoding'], 'gzip')
   await sent.promise
 })
 
-test('while many answers are compressed, further ones are sent as they are', async () => {
+test('responses are sent uncompressed at the concurrency limit', async () => {
   const CLIENTS = 8
   const together = Promise.withResolvers<void>()
   let asked = 0
@@ -102,7 +102,7 @@ test('while many answers are compressed, further ones are sent as they are', asy
   assert.equal((await get('text')).headers['content-encoding'], 'gzip')
 })
 
-test('what is short, an image, an event or the answer to HEAD is sent as it is', async () => {
+test('short bodies, images, event streams and HEAD responses are not compressed', async () => {
   answers = {
     short: () => ({ status: 503, headers: JSON_TYPE, body: 'x'.repeat(BYTES_MIN - 1) }),
     image: () => ({ status: 200, headers: { 'content-type': 'image/png' }, body: 'x'.repeat(5_000) }),
@@ -118,7 +118,7 @@ test('what is short, an image, an event or the answer to HEAD is sent as it is',
   assert.deepEqual([headers['content-encoding'], body], [undefined, ''])
 })
 
-test('of a stream, its client has all that was made before it pauses', async () => {
+test('a compressed stream is flushed when its source pauses', async () => {
   const paused = Promise.withResolvers<Parts>()
   let asked = 0
   answers = {
@@ -140,7 +140,7 @@ test('of a stream, its client has all that was made before it pauses', async () 
   assert.equal(rest, 'secondthird')
 })
 
-test('a stream that breaks is a 500 before its first bytes, and later a connection without the last chunk', async () => {
+test('a failed stream becomes a 500 before its first bytes and a truncated response after them', async () => {
   answers = {
     early: () => ({ status: 200, headers: JSON_TYPE, body: streamOf([new Error('early')]) }),
     late: () => ({ status: 200, headers: JSON_TYPE, body: streamOf([[LONG], new Error('late')]) }),
@@ -154,7 +154,7 @@ test('a stream that breaks is a 500 before its first bytes, and later a connecti
   assert.deepEqual(broken.map(String), ['Error: early', 'Error: late'])
 })
 
-test('a stream is made no faster than its client reads, and cancelled when the client goes', async () => {
+test('a compressed stream applies backpressure and is cancelled on disconnect', async () => {
   const cancelled = Promise.withResolvers<void>()
   let made = 0
   const piece = new Uint8Array(256 * 1024)

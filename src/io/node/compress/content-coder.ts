@@ -1,6 +1,7 @@
 /**
- * Node's zstd and gzip for answers over HTTP, both at level 1: JSON-RPC shrinks 5 to 7 times, at 100 MB/s (gzip) or 400 MB/s
- * (zstd) of CPU. The work is done in Node's thread pool, so an event loop only sees the pieces.
+ * Streaming zstd and gzip compression of HTTP responses, both at level 1. JSON-RPC shrinks by a factor of 5
+ * to 7, at 100 MB/s (gzip) or 400 MB/s (zstd) per CPU. Compression runs in Node's thread pool, so the event
+ * loop only handles the output chunks.
  */
 import { constants, createGzip, createZstdCompress } from 'node:zlib'
 import type { ByteStream } from '#lib/byte-stream.ts'
@@ -18,6 +19,7 @@ const CODERS = {
 type Coding = keyof typeof CODERS
 type Coder = ReturnType<(typeof CODERS)[Coding]>
 
+/** Creates a ContentCoder that offers zstd (preferred) and gzip. */
 export function createContentCoder(): ContentCoder {
   return {
     codings: Object.keys(CODERS),
@@ -34,7 +36,7 @@ class CodedStream implements ByteStream {
   constructor(coder: Coder, source: ByteStream) {
     this.#coder = coder
     this.#source = source
-    coder.on('error', () => {}) // its reader hears of it
+    coder.on('error', () => {}) // the reader receives the error
     this.#output = coder[Symbol.asyncIterator]()
     void this.#feed()
   }
@@ -52,7 +54,7 @@ class CodedStream implements ByteStream {
 
   async #feed(): Promise<void> {
     try {
-      let isWaiting = false // with bytes that its reader could have
+      let isWaiting = false // true once the coder may hold unflushed output
       while (!this.#isSourceOver) {
         const next = this.#source.next()
         const [parts] =

@@ -1,10 +1,11 @@
-/** Node's built-in zstd at level 1: frames shrink 2.9 times, at 150 MB/s. */
+/** Frame compression with Node's built-in zstd at level 1. Frames shrink by a factor of 2.9, at 150 MB/s. */
 import { constants, zstdCompressSync, zstdDecompressSync, type ZstdOptions } from 'node:zlib'
 import { Fault } from '#lib/fault.ts'
 import type { Compress } from '#io/compress.ts'
 
 const LEVEL_1 = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
 
+/** Creates a synchronous zstd compressor. It also reads `stored` (uncompressed) sections. */
 export function createZstd(): Compress {
   return {
     codec: 'zstd',
@@ -16,7 +17,7 @@ export function createZstd(): Compress {
       } catch (cause) {
         throw new Fault(
           'compress/damaged',
-          `compressed bytes do not expand to ${rawLength} bytes`,
+          `cannot decompress data to the expected ${rawLength} bytes`,
           { rawLength },
           { cause },
         )
@@ -24,7 +25,7 @@ export function createZstd(): Compress {
       if (raw.length !== rawLength) {
         throw new Fault(
           'compress/damaged',
-          `compressed bytes expand to ${raw.length} bytes, not ${rawLength}`,
+          `data decompresses to ${raw.length} bytes, expected ${rawLength}`,
           { rawLength },
         )
       }
@@ -34,8 +35,8 @@ export function createZstd(): Compress {
 }
 
 /**
- * The output may have one byte more than expected: that detects too long a result without expanding all of
- * it. One chunk holds everything, so that Node joins no pieces.
+ * Allows one byte more than expected, which detects an oversized result without decompressing all of it. A
+ * single chunk holds the whole output, so Node does not have to concatenate.
  */
 function roomFor(rawLength: number): ZstdOptions {
   return { maxOutputLength: rawLength + 1, chunkSize: Math.max(CHUNK_BYTES_MIN, rawLength + 1) }
@@ -43,7 +44,7 @@ function roomFor(rawLength: number): ZstdOptions {
 /** Node's minimum for `chunkSize`. */
 const CHUNK_BYTES_MIN = 64
 
-/** A plain Uint8Array, because the pure layers do not know Buffer. */
+/** Returns a plain Uint8Array view, because platform-independent code does not use Buffer. */
 function bytes(buffer: Buffer): Uint8Array {
   return new Uint8Array(buffer.buffer, buffer.byteOffset, buffer.length)
 }

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
 import { createDisk } from './disk.ts'
 
-/** A test cannot cut the power, so these tests watch the calls to the prototype of Node's file handles. */
+/** A test cannot cut the power, so these tests spy on the prototype of Node's file handles. */
 async function rig(t: TestContext) {
   const dir = await mkdtemp(join(tmpdir(), 'drover-disk-'))
   t.after(() => rm(dir, { recursive: true }))
@@ -14,7 +14,7 @@ async function rig(t: TestContext) {
   return { dir, disk: createDisk(dir), handles: Object.getPrototypeOf(handle) as FileHandle }
 }
 
-test('the sync of a file flushes its data to the disk', async (t) => {
+test('DiskFile.sync flushes the data to disk', async (t) => {
   const { disk, handles } = await rig(t)
   const { mock } = t.mock.method(handles, 'datasync')
   const file = await disk.open('a')
@@ -24,7 +24,7 @@ test('the sync of a file flushes its data to the disk', async (t) => {
   assert.equal(mock.callCount(), 1)
 })
 
-test('a replaced file is flushed before it gets its name, and its directory afterwards', async (t) => {
+test('Disk.replace syncs the file before the rename and the directory after it', async (t) => {
   const { dir, disk, handles } = await rig(t)
   const flushed: { isDirectory: boolean; isNamed: boolean }[] = []
   t.mock.method(handles, 'sync', async function (this: FileHandle) {

@@ -1,4 +1,4 @@
-/** Files of one directory on a real disk. */
+/** The Disk implementation on one directory of the local file system. */
 import { mkdirSync } from 'node:fs'
 import { type FileHandle, open, readdir, readFile, rename, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -6,7 +6,11 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import type { Disk, DiskFile } from '#io/storage/disk.ts'
 import { readFully } from './read-fully.ts'
 
-/** Makes the directory where it is missing. @throws Fault disk/not-writable */
+/**
+ * Creates a Disk on `dir`, and creates the directory if it is missing.
+ *
+ * @throws Fault disk/not-writable
+ */
 export function createDisk(dir: string): Disk {
   try {
     mkdirSync(dir, { recursive: true })
@@ -68,7 +72,7 @@ function createFile(handle: FileHandle, path: string): DiskFile {
     read: (offset, length) => guard(path, () => readFully(handle, offset, length)),
     write: (offset, parts) =>
       guard(path, async () => {
-        // A short write is continued, so that a full disk is seen as the error that it is.
+        // Continue after a short write, so that a full disk surfaces as an error.
         let rest = parts.map((part) => part).filter(({ length }) => length > 0)
         for (let at = offset; rest.length > 0; ) {
           const { bytesWritten } = await handle.writev(rest, at)
@@ -108,7 +112,7 @@ function explain(thrown: unknown, path: string): Fault {
   if (code === 'ENOSPC' || code === 'EDQUOT')
     return new Fault(
       'disk/full',
-      `no space is left for ${path}: make room, and it goes on`,
+      `no space left for ${path}: free disk space, and writing resumes automatically`,
       { path },
       { cause: thrown },
     )
@@ -122,7 +126,7 @@ function explain(thrown: unknown, path: string): Fault {
   }
   return new Fault(
     'disk/failed',
-    `the disk failed at ${path}: ${messageOf(thrown)}`,
+    `disk I/O failed on ${path}: ${messageOf(thrown)}`,
     { path },
     { cause: thrown },
   )

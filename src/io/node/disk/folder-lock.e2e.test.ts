@@ -20,14 +20,17 @@ import { lockFolder } from './folder-lock.ts'
 const dir = mkdtempSync(join(tmpdir(), 'drover-lock-'))
 after(() => rmSync(dir, { recursive: true, force: true }))
 const FEED = { code: 'feed/held', what: 'feed' } as const
-/** Longer than the path of a socket may be. */
+/** Creates a directory whose path exceeds the length limit of a Unix socket. */
 const folderOf = (name: string): string => {
   const folder = join(dir, name.padEnd(120, '-'))
   mkdirSync(folder)
   return folder
 }
 
-/** As a container has them: pids of its own. Undefined where this user may not make them. */
+/**
+ * The command that runs a process in its own PID namespace, like a container. The user may lack permission
+ * for it.
+ */
 const container = ['unshare', '--pid', '--fork', '--kill-child', '--mount-proc']
 const skip = ((): string | false => {
   try {
@@ -38,13 +41,16 @@ const skip = ((): string | false => {
   }
 })()
 
-/** A process in a container of its own that tries to lock the folder, says how that went, and stands still. */
+/**
+ * Starts a process in its own PID namespace that tries to lock the directory, prints the result, and blocks
+ * forever.
+ */
 async function lockIn(folder: string): Promise<{ readonly child: ChildProcess; readonly said: string }> {
-  const module = new URL('./folder-lock.ts', import.meta.url).href
+  const module = new URL('./directory-lock.ts', import.meta.url).href
   const script = `
-    const { lockFolder } = await import(${JSON.stringify(module)})
+    const { lockDirectory } = await import(${JSON.stringify(module)})
     let said = 'locked'
-    try { lockFolder(${JSON.stringify(folder)}, ${JSON.stringify(FEED)}) } catch (thrown) { said = thrown.message }
+    try { lockDirectory(${JSON.stringify(folder)}, ${JSON.stringify(FEED)}) } catch (thrown) { said = thrown.message }
     process.stdout.write(said + '\\n', () => { for (;;) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0) })`
   // Not `--input-type`: the thread that probes the holder would inherit it and fail, which counts as alive.
   const [command, ...args] = [...container, process.execPath, '-e', script]
@@ -60,7 +66,7 @@ async function kill(child: ChildProcess): Promise<void> {
   await ended
 }
 
-test('a living holder in another container keeps its folder, though it stands still; a killed one does not', {
+test('lockDirectory respects a stalled holder in another container, and takes over from a killed one', {
   skip,
   timeout: scaled(400_000),
 }, async () => {
@@ -76,7 +82,7 @@ test('a living holder in another container keeps its folder, though it stands st
   assert.deepEqual(readdirSync(folder), [], 'neither lock nor socket is left')
 })
 
-test('a process in a container does not take the folder of a living holder outside', {
+test('lockDirectory in a container respects a live holder outside it', {
   skip,
   timeout: scaled(400_000),
 }, async () => {
@@ -84,16 +90,16 @@ test('a process in a container does not take the folder of a living holder outsi
   const release = lockFolder(folder, FEED)
   const { child, said } = await lockIn(folder)
   await kill(child)
-  assert.match(said, /writes the feed .* stop that container first/)
+  assert.match(said, /has locked the feed .* stop that container first/)
   release()
 })
 
-test('where the volume takes no sockets, a lock of another container is left to the operator', () => {
+test("lockDirectory leaves another container's lock to the operator if the volume has no sockets", () => {
   const folder = folderOf('no sockets')
   const lock = join(folder, 'writer.lock')
   writeFileSync(lock, JSON.stringify({ pid: 7, started: '1', pids: 'pid:[1]' }))
   assert.throws(() => lockFolder(folder, FEED), {
-    message: /Make sure that its container is gone, then remove/,
+    message: /Make sure that its container has stopped, then remove/,
   })
   assert.ok(existsSync(lock))
   rmSync(lock)
@@ -103,7 +109,7 @@ test('where the volume takes no sockets, a lock of another container is left to 
   release()
 })
 
-test('of processes that find a dead holder, one gets the folder, wherever the others come in between', (t) => {
+test('lockDirectory lets one of several racing processes take over from a dead holder', (t) => {
   const folder = folderOf('dead')
   const lock = join(folder, 'writer.lock')
   let releases: (() => void)[] = []

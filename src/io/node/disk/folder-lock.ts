@@ -1,8 +1,10 @@
 /**
- * Gives one process exclusive use of a folder, or of a port that the system would let several share. The lock
- * file names its holder. A dead holder's lock is taken over: its pid is gone, or belongs to a process that
- * started later. A pid from another container means nothing here. So each holder also listens on a socket
- * beside the lock, and the kernel answers for it.
+ * Lock files that give one process exclusive use of a directory, or of a port that the operating system would
+ * let several processes share.
+ *
+ * The lock file names its holder. A stale lock is taken over: its PID no longer exists, or belongs to a
+ * process that started later. A PID from another container is meaningless here, so each holder also listens
+ * on a Unix socket next to the lock, and the kernel accepts connections for as long as the holder lives.
  */
 import { linkSync, readFileSync, readlinkSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -14,17 +16,18 @@ const ownPids = findOwnPids()
 
 interface Holder {
   readonly pid: number
-  /** When the process started, in the kernel's ticks; empty where the system does not tell. */
+  /** The process start time in kernel ticks. Empty if the system does not report it. */
   readonly started: string
   /** The kernel's name for the container's pids. Undefined on other systems than Linux. */
   readonly pids?: string | undefined
-  /** Name of its socket beside the lock. Undefined where the volume takes no sockets. */
+  /** The name of the holder's liveness socket. Undefined if the volume does not support sockets. */
   readonly socket?: string | undefined
 }
 
+/** Describes the error to throw if the directory is already locked. */
 export interface Held {
   readonly code: 'store/held' | 'control/held' | 'feed/held' | 'dev/held'
-  /** What the folder is: a store, a feed, a dev cluster. */
+  /** What the directory contains, for the message: a store, a feed, a dev cluster. */
   readonly what: string
 }
 
@@ -45,7 +48,12 @@ export class LockTaken extends Error {
   }
 }
 
-/** Returns the release. @throws Fault store/held, feed/held, dev/held */
+/**
+ * Locks a data directory for this process.
+ *
+ * @returns a function that releases the lock
+ * @throws Fault store/held, control/held, feed/held or dev/held if another process holds the lock
+ */
 export function lockFolder(directory: string, { code, what }: Held): () => void {
   const path = join(directory, 'writer.lock')
   try {
@@ -54,23 +62,28 @@ export function lockFolder(directory: string, { code, what }: Held): () => void 
     if (!(cause instanceof LockTaken)) throw cause
     const { pid = 'unknown', where } = cause
     const todo = {
-      here: 'stop it, or give this one another directory',
-      'another container': 'stop that container first, or give this one another directory',
-      'another container, without a socket': `this volume takes no sockets, so it cannot be asked whether it lives. Make sure that its container is gone, then remove ${path}`,
+      here: 'stop it, or use a different directory',
+      'another container': 'stop that container first, or use a different directory',
+      'another container, without a socket': `this volume does not support sockets, so the process cannot be probed. Make sure that its container has stopped, then remove ${path}`,
     }[where]
     const process_ = where === 'here' ? `pid ${pid}` : `pid ${pid} of another container`
-    const message = `another process (${process_}) writes the ${what} in ${directory}: ${todo}`
+    const message = `another process (${process_}) has locked the ${what} in ${directory}: ${todo}`
     throw new Fault(code, message, { directory, pid: cause.pid })
   }
 }
 
-/** The process that holds the lock, where it is alive and a signal from here reaches it. */
+/** Returns the PID of the lock's holder, if it is running in this PID namespace and can be signalled. */
 export function holderOf(path: string): number | undefined {
   const holder = readHolder(path)
   return holder !== undefined && isOfThesePids(holder) && isRunning(holder) ? holder.pid : undefined
 }
 
-/** Returns the release. @throws LockTaken */
+/**
+ * Acquires the lock file at `path`, taking over a stale lock.
+ *
+ * @returns a function that releases the lock
+ * @throws LockHeldError
+ */
 export function lockFile(path: string): () => void {
   const own = `${path}.${process.pid}.${process.hrtime.bigint()}`
   const folder = dirname(path)
@@ -138,7 +151,7 @@ function readHolder(path: string): Holder | undefined {
   return holderIn(readLock(path) ?? '')
 }
 
-/** Undefined where there is no lock. */
+/** Returns the content of the lock file, or undefined if it does not exist. */
 function readLock(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8')
@@ -148,7 +161,7 @@ function readLock(path: string): string | undefined {
   }
 }
 
-/** Undefined where the text is damaged: a machine that lost its power may leave an empty lock. */
+/** Parses a lock file. Returns undefined if it is corrupt: a power loss may leave it empty. */
 function holderIn(text: string): Holder | undefined {
   try {
     const { pid, started, pids, socket } = (JSON.parse(text) ?? {}) as Partial<Holder>
@@ -159,7 +172,11 @@ function holderIn(text: string): Holder | undefined {
   }
 }
 
-/** @param path of the lock, whose folder has the socket */
+/**
+ * Checks whether the holder is still running.
+ *
+ * @param path the lock file; the holder's socket is in the same directory
+ */
 function isAlive(holder: Holder, path: string): boolean {
   if (isOfThesePids(holder)) return isRunning(holder)
   return holder.socket === undefined || isSocketAlive(dirname(path), basename(holder.socket))
@@ -182,11 +199,14 @@ function findOwnPids(): string | undefined {
   try {
     return readlinkSync('/proc/self/ns/pid')
   } catch {
-    return undefined // no Linux
+    return undefined // not Linux
   }
 }
 
-/** Field 22 of /proc/pid/stat, counted after the name, which may hold spaces. */
+/**
+ * Returns a process's start time: field 22 of /proc/PID/stat, counted from after the name, which may contain
+ * spaces.
+ */
 function startOf(process_: number | 'self'): string | undefined {
   try {
     const stat = readFileSync(`/proc/${process_}/stat`, 'utf8')

@@ -1,9 +1,9 @@
-/** Entry of the thread that connects to a life socket, while the thread that asks stands still. */
+/** Worker entry point that connects to a liveness socket while the calling thread blocks on the result. */
 import { connect } from 'node:net'
 import { workerData } from 'node:worker_threads'
 import { PROBE_ANSWERS, type ProbeData } from './life-socket.ts'
 
-/** No process listens at the socket, or its process has removed it. */
+/** Error codes that mean that the holder is dead: nothing listens on the socket, or it was removed. */
 const GONE = ['ECONNREFUSED', 'ENOENT']
 
 const { path, answer } = workerData as ProbeData

@@ -1,13 +1,16 @@
 /**
- * A socket in a folder that tells whether its process lives, across containers: the kernel answers for a process that is busy or stopped,
- * and refuses once it is gone. Paths go through an open folder, because the path of a socket has at most 107 bytes.
+ * A Unix socket that shows whether its process is alive, even across containers. The kernel accepts
+ * connections for a busy or stopped process, and refuses them once the process has exited.
+ *
+ * A socket path is limited to 107 bytes, so the socket is addressed through a file descriptor of its
+ * directory.
  */
 import { closeSync, openSync, rmSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { Worker } from 'node:worker_threads'
 
-/** The thread starts within some tens of milliseconds; a machine under load takes longer. */
+/** Timeout of a probe. The worker starts within tens of milliseconds, or longer on a loaded machine. */
 const PROBE_MS = 10_000
 
 export const PROBE_ANSWERS = { none: 0, gone: 1, alive: 2 } as const
@@ -21,7 +24,7 @@ export interface ProbeData {
 export function openLifeSocket(folder: string, name: string): (() => void) | undefined {
   const opened = openSync(folder, 'r')
   const server = createServer((socket) => socket.destroy())
-  server.on('error', () => {}) // seen below
+  server.on('error', () => {}) // checked through `listening` below
   // Node binds a path before `listen` returns.
   server.listen({ path: pathThrough(opened, name) }).unref()
   const close = (): void => {
@@ -34,14 +37,17 @@ export function openLifeSocket(folder: string, name: string): (() => void) | und
   return undefined
 }
 
-/** Whether a process listens there. One that cannot be asked counts as alive. Blocks this thread; another one connects. */
+/**
+ * Returns true if a process listens on the socket, or if the probe is inconclusive. Blocks this thread while
+ * a worker connects.
+ */
 export function isSocketAlive(folder: string, name: string): boolean {
   const opened = openSync(folder, 'r')
   const answer = new Int32Array(new SharedArrayBuffer(4))
   const workerData: ProbeData = { path: pathThrough(opened, name), answer }
   const probe = new Worker(new URL('./life-probe.ts', import.meta.url), { workerData })
   probe.unref()
-  probe.on('error', () => {}) // no answer: alive
+  probe.on('error', () => {}) // no result counts as alive
   Atomics.wait(answer, 0, PROBE_ANSWERS.none, PROBE_MS)
   closeSync(opened)
   return answer[0] !== PROBE_ANSWERS.gone

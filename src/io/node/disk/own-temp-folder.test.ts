@@ -13,14 +13,14 @@ function made(t: TestContext): { parent: string; path: string } {
   return { parent, path }
 }
 
-test('a private folder is found again, but not after others could write to it', (t) => {
+test('privateTempDir reuses a private directory but not one that others can write to', (t) => {
   const { parent, path } = made(t)
   assert.equal(ownTempFolder('cache', parent), path)
   chmodSync(path, 0o770)
   assert.equal(ownTempFolder('cache', parent), undefined)
 })
 
-test('a link or a file in the place of the folder is not used', (t) => {
+test('privateTempDir rejects a symlink or a file at its path', (t) => {
   const { parent, path } = made(t)
   rmSync(path, { recursive: true })
   symlinkSync(parent, path)

@@ -1,4 +1,6 @@
-/** A folder in the system's temporary folder that no other user can have filled (CWE-379). */
+/**
+ * Per-user directories in the system's temporary directory that no other user can have written to (CWE-379).
+ */
 import { lstatSync, mkdirSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -6,14 +8,18 @@ import { join } from 'node:path'
 const OWNER_ALONE = 0o700
 const GROUP_OR_OTHERS = 0o077
 
-/** For Node's compile cache. It holds code that our processes run, so no other user may write to it. */
+/**
+ * Returns the directory for Node's compile cache, or undefined if no private one is available. It holds code
+ * that Drover runs, so no other user may write to it.
+ */
 export function codeCacheFolder(): string | undefined {
   return ownTempFolder('code-of-drover')
 }
 
 /**
- * Makes the folder if it is missing. It stays for later processes of this user.
- * @returns its path; undefined if it cannot be made, or if its name is taken by anything but a private folder
+ * Creates a private directory if it is missing. It persists for later processes of the same user.
+ *
+ * @returns its path, or undefined if it cannot be created or the path is anything but a private directory
  */
 export function ownTempFolder(name: string, parent = tmpdir()): string | undefined {
   const user = process.geteuid?.()
@@ -21,7 +27,7 @@ export function ownTempFolder(name: string, parent = tmpdir()): string | undefin
   try {
     mkdirSync(path, { mode: OWNER_ALONE, recursive: true })
     const found = lstatSync(path)
-    // Windows has no such owners and modes. There each user has a temporary folder.
+    // Windows has no such owners and modes, but each user has a separate temporary directory.
     const isPrivate = user === undefined || (found.uid === user && (found.mode & GROUP_OR_OTHERS) === 0)
     return found.isDirectory() && isPrivate ? path : undefined
   } catch {

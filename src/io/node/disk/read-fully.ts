@@ -1,7 +1,7 @@
-/** Reading from an open file as both kinds of file here need it. */
+/** A positional file read that continues after short reads. */
 import type { FileHandle } from 'node:fs/promises'
 
-/** Up to `length` bytes at `offset`; fewer only at the end of the file. */
+/** Reads `length` bytes at `offset`. Returns fewer only at the end of the file. */
 export async function readFully(handle: FileHandle, offset: number, length: number): Promise<Uint8Array> {
   const bytes = new Uint8Array(length)
   let at = 0

@@ -1,16 +1,20 @@
-/** A file that is only read. */
+/** Read-only random access to a local file. */
 import { open } from 'node:fs/promises'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { readFully } from './read-fully.ts'
 
 export interface ReadableFile {
   size(): Promise<number>
-  /** Up to `length` bytes at `offset`; fewer only at the end of the file. */
+  /** Reads `length` bytes at `offset`. Returns fewer only at the end of the file. */
   read(offset: number, length: number): Promise<Uint8Array>
   close(): Promise<void>
 }
 
-/** @throws Fault disk/not-readable */
+/**
+ * Opens a file for reading.
+ *
+ * @throws Fault disk/not-readable
+ */
 export async function openReadable(path: string): Promise<ReadableFile> {
   try {
     const handle = await open(path, 'r')

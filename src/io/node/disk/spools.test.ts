@@ -22,7 +22,7 @@ function rig(t: TestContext, limits: Partial<SpoolLimits> = {}) {
   }
 }
 
-test('a spool gives what was written, and is gone after its reader', async (t) => {
+test('a spool returns what was written and is deleted after it is read', async (t) => {
   const { folder, spools } = rig(t)
   const [read, cancelled] = [spools.create(), spools.create()]
   const bytes = randomBytes(1_500_000)
@@ -32,7 +32,7 @@ test('a spool gives what was written, and is gone after its reader', async (t) =
   assert.deepEqual(readdirSync(folder), [])
 })
 
-test('spools share their room; an old one makes room, and its reader hears of it', async (t) => {
+test('spools share one quota; an expired spool is evicted and its reader fails', async (t) => {
   const { folder, spools } = rig(t, { bytesMax: 10 })
   const [old, young] = [spools.create(), spools.create()]
   assert.ok(spools.append(old, new Uint8Array(6)))
@@ -42,12 +42,12 @@ test('spools share their room; an old one makes room, and its reader hears of it
   await assert.rejects(collectBody({ body: spools.read(old) }), /cannot be read/)
 })
 
-test('a spool leaves the end of the disk to others', (t) => {
+test('append keeps the minimum of disk space free', (t) => {
   const { spools } = rig(t, { freeBytesMin: Number.POSITIVE_INFINITY })
   assert.ok(!spools.append(spools.create(), new Uint8Array(1)))
 })
 
-test('a client that does not read its spools leaves room for others', (t) => {
+test('a caller that never reads its spools leaves capacity for others', (t) => {
   const { spools } = rig(t, { clientBytesMax: 10 })
   const fits = [1, 1, 2].map((client) => spools.append(spools.create(client), new Uint8Array(6)))
   assert.deepEqual(fits, [true, false, true])

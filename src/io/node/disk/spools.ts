@@ -1,6 +1,8 @@
 /**
- * Spools as files in one folder, which all threads of a process share. The folder itself says how much room is taken.
- * No file stays open between two calls, so a thread that is ended leaves only a file, which goes when it is old.
+ * Spools (temporary files for large responses) in one directory that all threads of a process share.
+ *
+ * The space in use is computed from the directory itself. No file stays open between calls, so a terminated
+ * thread leaves only a file behind, which is deleted when it expires.
  */
 import { randomUUID } from 'node:crypto'
 import { appendFileSync, mkdirSync, readdirSync, rmSync, statfsSync, statSync } from 'node:fs'
@@ -13,21 +15,22 @@ import { openReadable } from './readable-file.ts'
 const PIECE_BYTES = 1024 * 1024
 
 export interface SpoolLimits {
-  /** Of all spools together. */
+  /** The limit for all spools together. */
   readonly bytesMax: number
-  /** Of the spools of one client. */
+  /** The limit for the spools of one caller. */
   readonly clientBytesMax: number
-  /** The store needs the same disk. */
+  /** Disk space to keep free, because the store uses the same disk. */
   readonly freeBytesMin: number
   readonly ageMaxMs: number
 }
 
+/** Creates a Spools implementation that keeps its files in `dir`. */
 export function createSpools(
   folder: string,
   { bytesMax, clientBytesMax, freeBytesMin, ageMaxMs }: SpoolLimits,
 ): Spools {
   const drop = (name: string): void => rmSync(join(folder, name), { force: true })
-  /** Drops old files. @returns the bytes that a spool may still take */
+  /** Deletes expired files and returns the bytes that this spool may still use. */
   const sweep = (own: string): number => {
     let [all, ofClient] = [bytesMax, clientBytesMax]
     for (const name of readdirSync(folder)) {

@@ -1,7 +1,7 @@
 /**
- * Sends malicious or ambiguous bytes to our server and to node:http. If a request is answered and the
- * connection stays open, the following bytes must be read as the next request. A refused request must close
- * the connection.
+ * Sends malicious or ambiguous bytes to Drover's server and to node:http. If a request is served and the
+ * connection stays open, the following bytes must be parsed as the next request. A rejected request must
+ * close the connection.
  */
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
@@ -20,7 +20,10 @@ const LIMITS = { headersMax: 64 }
 const HASTY = { ...LIMITS, headTimeMaxMs: 1_000, requestTimeMaxMs: 1_000 }
 const LATE = '408 closed'
 
-/** Statuses with what the handler saw of the body; `open`: the probe that follows is answered; `closed`: the server ends it. */
+/**
+ * The statuses, each with the body length that the handler saw. Then `open` if a follow-up request is served,
+ * or `closed` if the server closes the connection.
+ */
 type Outcome = `${string}${'open' | 'closed'}`
 /** The outcome for our server, and for node:http if it differs. */
 type Case = readonly [name: string, bytes: string, own: Outcome, node?: Outcome | 'not asked']
@@ -162,14 +165,14 @@ for (const [name, bytes, own, node = own] of cases) {
   if (node !== 'not asked') test(`node:http: ${name}`, () => meets('node', bytes, node))
 }
 
-suite('requests that never end', { concurrency: true }, () => {
+suite('incomplete requests time out', { concurrency: true }, () => {
   for (const [name, bytes] of cases.filter(([, , own]) => own === LATE)) {
     test(`own: ${name}`, () => meets('hastyOwn', bytes, LATE))
     test(`node:http: ${name}`, () => meets('hastyNode', bytes, LATE))
   }
 })
 
-test('own: the same bytes one at a time have the same end', async () => {
+test('own: each case has the same outcome when sent byte by byte', async () => {
   const slow = [LATE, '431 closed']
   await Promise.all(
     cases.map(async ([name, bytes, own]) => {
@@ -207,7 +210,7 @@ async function meets(
   }
 }
 
-/** Resolves a turn after the byte has left, so that it arrives alone. */
+/** Resolves one event loop turn after the byte was written, so that it arrives on its own. */
 function sent(socket: Socket, byte: number): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>()
   if (socket.destroyed) resolve()

@@ -37,44 +37,44 @@ after(() => {
 
 const limits = { timeoutMs: 60_000, responseBytesMax: 1_000 }
 
-test('a request carries its body there and the status, headers and body back', async () => {
+test('request sends the body and returns the status, headers and body', async () => {
   const response = await client.request(`${url}/`, { ...limits, method: 'POST', body: 'hällo' })
   assert.equal(response.status, 207)
   assert.equal(response.headers['x-method'], 'POST')
   assert.equal(new TextDecoder().decode(response.body), 'got hällo')
 })
 
-test('one after another, requests share a connection', async () => {
+test('sequential requests reuse one connection', async () => {
   const before = connections
   for (let i = 0; i < 5; i++) await client.request(`${url}/`, { ...limits, method: 'GET' })
   assert.ok(connections - before <= 1)
 })
 
-test('a response over the limit is refused', async () => {
+test('request rejects a response over the size limit', async () => {
   await assert.rejects(client.request(`${url}/big`, { ...limits, method: 'GET' }), {
     code: 'net/response-too-large',
   })
 })
 
-test('silence ends at the deadline', async () => {
+test('request times out if the server does not respond', async () => {
   await assert.rejects(client.request(`${url}/never`, { ...limits, timeoutMs: 30, method: 'GET' }), {
     code: 'net/timeout',
   })
 })
 
-test('a response that breaks off is a fault, not a short body', async () => {
+test('request rejects a truncated response instead of returning a short body', async () => {
   await assert.rejects(client.request(`${url}/cut`, { ...limits, method: 'GET' }), {
     code: 'net/unreachable',
   })
 })
 
-test('nobody there is unreachable', async () => {
+test('request fails with net/unreachable if nothing listens', async () => {
   await assert.rejects(client.request('http://127.0.0.1:1/', { ...limits, method: 'GET' }), {
     code: 'net/unreachable',
   })
 })
 
-test('an aborted request ends with the reason of the signal', async () => {
+test("an aborted request rejects with the signal's reason", async () => {
   const abort = new AbortController()
   const asked = client.request(`${url}/never`, { ...limits, method: 'GET', signal: abort.signal })
   abort.abort(new Error('no longer needed'))

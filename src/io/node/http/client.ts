@@ -1,6 +1,7 @@
 /**
- * HttpClient over node:http and node:https: connections are kept alive and bounded per origin, a request has one deadline from start to
- * last byte, and a response larger than asked for is cut off instead of collected.
+ * The HttpClient implementation on node:http and node:https. Connections are kept alive and limited per
+ * origin. One deadline covers a request from its start to the last byte, and an oversized response is aborted
+ * instead of buffered.
  */
 import { Agent as PlainAgent, type IncomingMessage, request as plainRequest } from 'node:http'
 import { Agent as SecureAgent, request as secureRequest } from 'node:https'
@@ -8,7 +9,7 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import { withoutSecrets } from '#lib/shown-url.ts'
 import type { HttpClient } from '#io/net/http.ts'
 
-/** Sockets open at once to one origin; further requests wait inside their own deadline. */
+/** Maximum open sockets per origin. Further requests queue, and the wait counts towards their timeout. */
 const SOCKETS_MAX = 256
 /** Idle sockets are closed after this, before most servers close them (geth 120 s, Node 5 s by default). */
 const IDLE_SOCKET_MS = 4_000
@@ -16,7 +17,7 @@ const IDLE_SOCKET_MS = 4_000
 type Response = Awaited<ReturnType<HttpClient['request']>>
 type RequestOptions = Parameters<HttpClient['request']>[1]
 
-/** `close` ends the idle connections; open requests end by their own deadline. */
+/** Creates an HTTP client with its own connection pool. `close` destroys the pool's sockets. */
 export function createHttpClient(): HttpClient & { close(): void } {
   const agentOptions = {
     keepAlive: true,
@@ -50,7 +51,7 @@ function exchange(url: string, options: RequestOptions, agent: PlainAgent): Prom
     request.destroy()
   }
   const deadline = setTimeout(
-    () => fail(new Fault('net/timeout', `${shown} did not answer within ${options.timeoutMs} ms`)),
+    () => fail(new Fault('net/timeout', `${shown} did not respond within ${options.timeoutMs} ms`)),
     options.timeoutMs,
   )
   const aborted = (): void => fail(options.signal?.reason)
@@ -76,7 +77,7 @@ async function collect(response: IncomingMessage, url: string, bytesMax: number)
     for await (const chunk of response as AsyncIterable<Uint8Array>) {
       length += chunk.length
       if (length > bytesMax)
-        throw new Fault('net/response-too-large', `${url} answered with more than ${bytesMax} bytes`, { url })
+        throw new Fault('net/response-too-large', `response from ${url} exceeds ${bytesMax} bytes`, { url })
       chunks.push(chunk)
     }
   } catch (thrown) {

@@ -8,7 +8,7 @@ import { readByLlhttp } from './testing/llhttp.ts'
 /** `npm run fuzz:http -- 300000` is the full size. */
 const HEADS = 20_000
 
-test('no mutated head is accepted that llhttp refuses or frames otherwise', () => {
+test('the head parser accepts no mutated head that llhttp rejects or frames differently', () => {
   for (const seed of [12_345, Date.now() & 0xffff_ffff]) {
     const { acceptedByBoth, refusedByBoth, differences } = compareHeads(HEADS / 2, seed)
     assert.deepEqual(differences, [])
@@ -19,7 +19,7 @@ test('no mutated head is accepted that llhttp refuses or frames otherwise', () =
 const LIMITS = { bodyBytesMax: 10_000, chunksMax: 1_000, chunkTextBytesMax: 100 }
 const HEAD = 'POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n'
 
-/** Chunked bodies, some of them broken in one place. */
+/** Chunked bodies, some with a single corruption. */
 const chunkedText = fc
   .tuple(
     fc.array(fc.tuple(fc.string({ minLength: 1, maxLength: 40, unit: 'binary-ascii' }), fc.boolean()), {
@@ -40,7 +40,7 @@ const chunkedText = fc
     return text.slice(0, at) + broken[1] + text.slice(at + 1)
   })
 
-/** Which llhttp refuses, and Go's parser takes. */
+/** llhttp rejects this, and Go's parser accepts it. */
 const BLANK_AFTER_SIZE = /[\da-f][\t ]+[\r;]/i
 
 function readChunked(text: string, cuts: readonly number[]) {
@@ -55,7 +55,7 @@ function readChunked(text: string, cuts: readonly number[]) {
   return { state: reader.state, used, body: Buffer.from(reader.body).toString('latin1') }
 }
 
-test('a chunked body that we accept is the same body for llhttp, and ends at the same byte', () => {
+test('the chunked parser agrees with llhttp on the content and end of every body it accepts', () => {
   let whole = 0
   fc.assert(
     fc.property(chunkedText, (text) => {
@@ -72,7 +72,7 @@ test('a chunked body that we accept is the same body for llhttp, and ends at the
   assert.ok(whole > 500)
 })
 
-test('a chunked body is the same however it is cut into pieces', () => {
+test('the chunked parser gives the same result for any fragmentation', () => {
   fc.assert(
     fc.property(chunkedText, fc.array(fc.nat(), { maxLength: 400 }), (text, cuts) => {
       assert.deepEqual(readChunked(text, cuts), readChunked(text, []))

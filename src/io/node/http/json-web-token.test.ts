@@ -3,7 +3,7 @@ import { createHmac, randomBytes } from 'node:crypto'
 import test from 'node:test'
 import { jsonWebToken } from './json-web-token.ts'
 
-test('the parts of a token read back, and its signature is that of the two first under the secret', () => {
+test('jsonWebToken signs its header and payload with the secret', () => {
   for (const bytes of [32, 1, 63, 64, 65, 200]) {
     const secret = Uint8Array.from(randomBytes(bytes))
     const [head = '', payload = '', signature] = jsonWebToken(secret, 1_795_829_444).split('.')
@@ -14,7 +14,7 @@ test('the parts of a token read back, and its signature is that of the two first
   }
 })
 
-test('a token is to the letter what another implementation makes', () => {
+test('jsonWebToken matches a token from another implementation', () => {
   const token =
     'eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9.eyJpYXQiOjE3OTU4Mjk0NDR9.dq0ykaBqEQ-jELyok3-qrXtZAON51wbRP55OEs1fDN4'
   assert.equal(

@@ -1,7 +1,11 @@
-/** The token of the Engine API's authentication: HS256 with the secret of client and caller, and the time of issue (RFC 7519; execution-apis, engine/authentication). */
+/** JSON Web Tokens for Engine API authentication (RFC 7519; execution-apis, engine/authentication). */
 import { createHmac } from 'node:crypto'
 
-/** @param secret 32 bytes */
+/**
+ * Creates an HS256 token with an `iat` claim.
+ *
+ * @param secret the 32 bytes shared with the execution client
+ */
 export function jsonWebToken(secret: Uint8Array, issuedAtSeconds: number): string {
   const part = (value: object): string => Buffer.from(JSON.stringify(value)).toString('base64url')
   const signed = `${part({ alg: 'HS256', typ: 'JWT' })}.${part({ iat: issuedAtSeconds })}`

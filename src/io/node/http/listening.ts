@@ -1,4 +1,4 @@
-/** How both servers take their port, and say why they cannot. */
+/** Binds an HTTP server to its port and turns bind errors into Faults. Both server implementations use it. */
 import type { Server } from 'node:net'
 import { Fault } from '#lib/fault.ts'
 
@@ -11,7 +11,11 @@ export interface ListenPlace {
   readonly shared?: 'reusePort'
 }
 
-/** @returns the port @throws Fault net/port-in-use, net/refused */
+/**
+ * Starts listening and returns the bound port.
+ *
+ * @throws Fault net/port-in-use, net/refused
+ */
 export async function listenAt(server: Server, { host, port, shared }: ListenPlace): Promise<number> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
   const failed = (error: NodeJS.ErrnoException): void => reject(explain(error, host, port))
@@ -27,7 +31,7 @@ export async function listenAt(server: Server, { host, port, shared }: ListenPla
 function explain(error: NodeJS.ErrnoException, host: string, port: number): Fault {
   const where = { host, port }
   if (error.code === 'EADDRINUSE') {
-    const message = `${host}:${port} is taken: stop the process there or choose another port with --port`
+    const message = `${host}:${port} is already in use: stop the process there or choose another port with --port`
     return new Fault('net/port-in-use', message, where, { cause: error })
   }
   return new Fault('net/refused', `cannot listen on ${host}:${port}: ${error.message}`, where, {

@@ -29,12 +29,12 @@ async function using(
   }
 }
 
-/** Long enough for the listener to look at its clock. */
+/** Waits long enough for one sweep of the listener. */
 const sweep = (): Promise<void> => runFor(600)
 
 const small: HttpHandler = () => ({ status: 200, headers: {}, body: 'x' })
 
-test('a client that takes nothing of a large answer is cut when all unread answers are over their limit', () => {
+test('a client that does not read a large response is disconnected at the total limit of unread bytes', () => {
   const left = Promise.withResolvers<void>()
   const gate: HttpGate = { enter: () => undefined, left: () => left.resolve() }
   const body = new Uint8Array(64 * 1024 * 1024)
@@ -53,24 +53,24 @@ test('a client that takes nothing of a large answer is cut when all unread answe
 })
 
 for (const [kind, head, bytes] of [
-  ['bodies that are arriving', `${POST}Content-Length: 300000\r\n\r\n`, 150_000],
-  ['heads that do not end', `${POST}X: `, 15_000],
+  ['incomplete bodies', `${POST}Content-Length: 300000\r\n\r\n`, 150_000],
+  ['incomplete heads', `${POST}X: `, 15_000],
 ] as const)
-  test(`${kind} have one limit for all connections: over it the one that holds most is told to try again`, () =>
+  test(`${kind} share one memory limit: above it the largest holder is asked to retry`, () =>
     using({ heldBytesMax: 1.4 * bytes }, small, async ({ port }) => {
       const clients = [converse(port), converse(port)]
       for (const client of clients) client.send(head + 'x'.repeat(bytes))
       const [refused] = await Promise.race(clients.map((client) => client.ended()))
       assert.equal(refused?.status, 503)
       for (const client of clients) client.close()
-      // What the refused one held is free again.
+      // The memory of the rejected connection is free again.
       const next = converse(port)
       next.send(`${POST}Content-Length: 10\r\n\r\n0123456789`)
       assert.equal((await next.responses(1))[0]?.status, 200)
       next.close()
     }))
 
-test('where all connections hold too much, one that waits for its answer gets it, and hears that it is the last', async () => {
+test('at the memory limit, a pending request still gets its response, with Connection: close', async () => {
   const release = Promise.withResolvers<void>()
   const reached = Promise.withResolvers<void>()
   const handler: HttpHandler = async () => {
@@ -93,21 +93,21 @@ test('where all connections hold too much, one that waits for its answer gets it
   })
 })
 
-test('a body in more chunks than allowed is refused, however small they are', () =>
+test('a body with too many chunks is rejected, however small they are', () =>
   using({ chunksMax: 100 }, small, async ({ port }) => {
     const client = converse(port)
     client.send(`${POST}Transfer-Encoding: chunked\r\n\r\n${'1\r\nx\r\n'.repeat(200)}`)
     assert.equal((await client.ended())[0]?.status, 413)
   }))
 
-test('a connection that asks nothing is ended without a word', () =>
+test('a connection without a request is closed without a response', () =>
   using({ idleTimeMaxMs: 200 }, small, async ({ port }) => {
     const client = converse(port)
     client.send(`${POST}\r\n`)
     assert.equal((await client.ended()).length, 1)
   }))
 
-test('a client that holds all connections loses its longest quiet one to the next client', () =>
+test('a client that holds all connections loses its longest-idle one to a new client', () =>
   using({ connectionsMax: 4 }, small, async ({ port }) => {
     const greedy: RawConversation[] = []
     for (let i = 0; i < 4; i++) {
@@ -123,7 +123,7 @@ test('a client that holds all connections loses its longest quiet one to the nex
     other.send(`${POST}\r\n`)
     assert.equal((await other.responses(1))[0]?.status, 200)
     await greedy[1]?.ended()
-    // The newcomer of the greedy client takes the place of another of its own, never of the other client.
+    // A new connection of the greedy client evicts one of its own, never one of the other client.
     const next = converse(port)
     next.send(`${POST}\r\n`)
     await next.responses(1)
@@ -135,7 +135,7 @@ test('a client that holds all connections loses its longest quiet one to the nex
     next.close()
   }))
 
-test('connections that never ask push out each other, and none that has asked', () =>
+test('connections without a request evict each other, never one that has sent a request', () =>
   using({ newConnectionsMax: 2, headTimeMaxMs: 600_000 }, small, async ({ port }) => {
     const user = converse(port)
     user.send(`${POST}\r\n`)
@@ -147,7 +147,7 @@ test('connections that never ask push out each other, and none that has asked', 
     for (const one of [user, ...silent]) one.close()
   }))
 
-test('a silent client is slowed, but a user at its address gets in and ends that, also with short connections', () =>
+test('a silent client is throttled until a request arrives from its address, even on a short connection', () =>
   using(
     { silentConnectionsMax: 2, silentOpeningsMax: 1, headTimeMaxMs: 600_000 },
     small,
@@ -170,7 +170,7 @@ test('a silent client is slowed, but a user at its address gets in and ends that
     },
   ))
 
-test('a client that sends single bytes of its heads is slowed like a silent one', () =>
+test('a client that trickles its heads byte by byte is throttled like a silent one', () =>
   using({ silentConnectionsMax: 1, silentOpeningsMax: 0 }, small, async ({ port }) => {
     const loris = converse(port)
     loris.send('POST / HTTP/1.1\r\nX-Slow: ')
@@ -184,7 +184,7 @@ test('a client that sends single bytes of its heads is slowed like a silent one'
     assert.deepEqual(answers, [])
   }))
 
-test('each read of an upgraded connection keeps no other bytes alive', async () => {
+test('a read on an upgraded connection keeps no other bytes alive', async () => {
   const heard = Promise.withResolvers<Uint8Array>()
   const owner: SocketOwner = { onBytes: heard.resolve, onRoom() {}, onDraining() {}, onClosed() {} }
   const upgrade = () => ({ status: 101, headers: {}, protocol: 'x', upgrade: () => owner }) as const
@@ -198,7 +198,7 @@ test('each read of an upgraded connection keeps no other bytes alive', async () 
   })
 })
 
-test('a client that opens connections without pause keeps no other client out', () =>
+test('a connection flood from one client does not lock out others', () =>
   using({ connectionsMax: 50 }, small, async ({ port }) => {
     const flood = Array.from({ length: 400 }, () => converse(port))
     for (let i = 0; i < 20; i++) {
@@ -210,7 +210,7 @@ test('a client that opens connections without pause keeps no other client out', 
     for (const client of flood) client.close()
   }))
 
-test('a connection whose request is being answered is not cut for a newcomer', async () => {
+test('a connection with a request in progress is not evicted for a new one', async () => {
   const reached = Promise.withResolvers<void>()
   const release = Promise.withResolvers<void>()
   const handler: HttpHandler = async () => {
@@ -229,7 +229,7 @@ test('a connection whose request is being answered is not cut for a newcomer', a
   })
 })
 
-test('a client that pipelines without waiting is read ahead by no more than the limit', async () => {
+test('read-ahead for a pipelining client stays within the limit', async () => {
   const reached = Promise.withResolvers<void>()
   const release = Promise.withResolvers<void>()
   const handler: HttpHandler = async ({ target }) => {
@@ -242,7 +242,7 @@ test('a client that pipelines without waiting is read ahead by no more than the 
     // 20 MB: more than the buffers of two sockets hold.
     client.send(`${POST}X-Padding: ${'x'.repeat(10_000)}\r\n\r\n`.repeat(2_000))
     await reached.promise
-    // Answer another client a hundred times. A server that kept reading would have read everything by then.
+    // Serve another client a hundred times. A server that kept reading would have read everything by then.
     const other = converse(port)
     for (let i = 1; i <= 100; i++) {
       other.send(`GET /other HTTP/1.1\r\nHost: x\r\n\r\n`)
@@ -256,7 +256,7 @@ test('a client that pipelines without waiting is read ahead by no more than the 
   })
 })
 
-test('a connection that waits for its answer holds no more than two reads, however much its client sends', async () => {
+test('a connection that waits for its response buffers at most two reads', async () => {
   const reached = Promise.withResolvers<void>()
   const release = Promise.withResolvers<void>()
   const CONNECTIONS = 40
@@ -281,7 +281,7 @@ test('a connection that waits for its answer holds no more than two reads, howev
   })
 })
 
-test('requests behind a streamed answer wait their turn', () =>
+test('requests pipelined behind a streamed response wait until it ends', () =>
   using({}, streaming, async ({ port }) => {
     const client = converse(port)
     client.send(
@@ -294,7 +294,7 @@ test('requests behind a streamed answer wait their turn', () =>
     )
   }))
 
-test('for HTTP/1.0, a streamed answer ends with its connection, and one that breaks off with a reset', () =>
+test('an HTTP/1.0 stream ends with a close on success and a reset on failure', () =>
   using({}, streaming, async ({ port }) => {
     const whole = converse(port)
     whole.send('GET /stream HTTP/1.0\r\nConnection: keep-alive\r\n\r\n')
@@ -308,7 +308,7 @@ test('for HTTP/1.0, a streamed answer ends with its connection, and one that bre
     assert.match(String(await reset.promise), /ECONNRESET/)
   }))
 
-test('a client that takes nothing of a stream is cut after the idle time', async () => {
+test('a client that does not read a stream is disconnected after the idle timeout', async () => {
   const cancelled = Promise.withResolvers<void>()
   const body: ByteStream = { next: () => [new Uint8Array(1_000_000)], cancel: cancelled.resolve }
   await using(
@@ -324,7 +324,7 @@ test('a client that takes nothing of a stream is cut after the idle time', async
   )
 })
 
-test('a stream and the owner of an upgraded connection may be silent for longer than a client', () => {
+test('the idle timeout does not apply to a slow stream or the owner of an upgraded connection', () => {
   const parts = [new Uint8Array(100_000), new Uint8Array(1)].values()
   const next = async (): Promise<Parts | undefined> => {
     const { value } = parts.next()
@@ -355,7 +355,7 @@ test('a stream and the owner of an upgraded connection may be silent for longer 
   })
 })
 
-test('an upgraded connection has what was sent behind its request, counts for its client, and has left the gate', async () => {
+test('an upgraded connection receives early bytes, counts for its client, and has left the gate', async () => {
   const heard: string[] = []
   const left = Promise.withResolvers<void>()
   const gate: HttpGate = { enter: () => undefined, left: () => left.resolve() }
@@ -393,19 +393,19 @@ test('an upgraded connection has what was sent behind its request, counts for it
   )
 })
 
-/** Two parts, or one and a fault. */
+/** Streams two parts, or one part and then an error. */
 const streaming: HttpHandler = ({ target }) => {
   if (target === '/') return { status: 200, headers: {}, body: 'x' }
   const parts = ['one', 'two'].values()
   const next = async (): Promise<Parts | undefined> => {
     const { value } = parts.next()
-    if (value === 'two' && target === '/broken') throw new Error('the disk is gone')
+    if (value === 'two' && target === '/broken') throw new Error('disk failure')
     return value === undefined ? undefined : [value]
   }
   return { status: 200, headers: {}, body: { next, cancel() {} } }
 }
 
-/** Memory of all buffers that something still holds. */
+/** Returns the memory of all buffers that are still reachable. */
 function buffersBytes(): number {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void

@@ -1,6 +1,7 @@
 /**
- * The HttpServer port on node:net with a parser of our own: stricter than node:http and cheaper (test/bench/http.bench.ts). One sweep
- * looks after the deadlines of all connections, so that none needs a timer.
+ * Drover's own HttpServer, on node:net with a custom parser. It is stricter and cheaper than node:http
+ * (test/bench/http.bench.ts). One periodic sweep enforces the deadlines of all connections, so none needs a
+ * timer.
  */
 import { constants } from 'node:crypto'
 import { createServer, type Socket } from 'node:net'
@@ -19,10 +20,14 @@ import { createResponseHeadWriter } from './message/response-head.ts'
 
 const SWEEP_MS = 500
 const REFILL_SWEEPS = 60
-/** A socket that holds more unsent bytes gets no further answer. */
+/** A socket with more unsent bytes than this gets no further response. */
 const UNSENT_BYTES_MAX = 16_384
 
-/** @param limits overrides of the default limits, for tests */
+/**
+ * Creates Drover's own HttpServer.
+ *
+ * @param limits overrides of the default limits, for tests
+ */
 export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServer {
   const all = { ...limitValues(), ...limits }
   return {
@@ -66,7 +71,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
         newcomers.add(connection)
         connections.add(connection)
       })
-      // One more than the limit: the listener accepts a newcomer and then chooses the connection that goes.
+      // One more than the limit: the listener accepts a new connection and then chooses one to evict.
       server.maxConnections = all.connectionsMax + 1
       const place = { host, port, ...(shared !== undefined && { shared }) }
       const bound = await listenAt(server, place)
@@ -111,8 +116,8 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
 }
 
 /**
- * Not `tls.createServer`: here a handshake counts as a connection of its client, and has the same timeout as
- * a request head.
+ * Wraps a socket in TLS. Unlike with `tls.createServer`, a handshake counts as a connection of its client and
+ * has the same timeout as a request head.
  */
 function secured(socket: Socket, secureContext: SecureContext): TLSSocket {
   const options = { isServer: true, secureContext, highWaterMark: UNSENT_BYTES_MAX }

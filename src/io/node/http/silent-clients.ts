@@ -1,9 +1,9 @@
 /**
- * Slows a client that opens connections and sends no request on any. Node asks its block list before it makes a
- * socket, which is most of the cost of a connection.
+ * Throttles clients that open connections without sending a request on any of them. It is a BlockList because
+ * Node checks that list before it creates a socket, which is most of the cost of a connection.
  *
- * Many users may share the address. So a few connections always get through, and one request ends the slowing for
- * a minute, also if its connection closes.
+ * Many users may share one address. A few connections therefore always get through, and a single request
+ * lifts the throttle for a minute, even if its connection closes.
  */
 import { BlockList } from 'node:net'
 import { clientOf } from '#lib/fairness/client-of.ts'
@@ -11,7 +11,10 @@ import type { HttpLimits } from './limits.ts'
 import { withoutMapping } from './connection/connection.ts'
 import type { Connections } from './connection/connections.ts'
 
-/** A pool that has just opened its connections is not silent. Single bytes excuse nothing: a slow loris sends them. */
+/**
+ * A pool that has just opened its connections is not silent yet. Single bytes do not count, because Slowloris
+ * sends them.
+ */
 const SILENT_MS = 750
 const EXCUSED_MS = 60_000
 
@@ -22,13 +25,13 @@ export class SilentClients extends BlockList {
   readonly #all: Counts
   readonly #newcomers: Counts
   readonly #limits: Limits
-  /** By silent client, since the last sweep. */
+  /** New connections per silent client since the last sweep. */
   readonly #openings = new Map<string, number>()
-  /** Only clients with many silent connections are here, so there are few. */
+  /** Holds only clients with many silent connections, so it stays small. */
   readonly #excusedUntilMs = new Map<string, number>()
   #nowMs = performance.now()
 
-  /** @param newcomers the connections without a request */
+  /** @param newConnections the connections that have not sent a request yet */
   constructor(all: Counts, newcomers: Counts, limits: Limits) {
     super()
     this.#all = all
@@ -48,7 +51,7 @@ export class SilentClients extends BlockList {
     return openings > this.#limits.silentOpeningsMax
   }
 
-  /** Call it with the first request of each connection. */
+  /** Records the first request of a connection. */
   asked(remote: string): void {
     const client = clientOf(remote)
     if (this.#newcomers.countOf(client) >= this.#limits.silentConnectionsMax)

@@ -1,6 +1,7 @@
 /**
- * Returns freed memory to the system. glibc keeps the pages of freed buffers, in one arena for each thread. After a
- * burst of long bodies that is hundreds of megabytes, and the memory guard counts them as used.
+ * Returns freed memory to the operating system. glibc keeps the pages of freed buffers in one arena per
+ * thread. After a burst of large bodies that amounts to hundreds of megabytes, which the memory guard counts
+ * as used.
  */
 import type { Clock } from '#io/clock.ts'
 
@@ -10,7 +11,7 @@ export interface Allocator {
   trimArenas(): void
 }
 
-/** Above a frame or a block of mainnet, because a mapping of its own costs a page fault for each 4 KiB. */
+/** Larger than a mainnet frame or block, because a separate mapping costs a page fault for every 4 KiB. */
 const ARENA_BLOCK_BYTES_MAX = 4 * 1024 * 1024
 /**
  * A trim took 14 ms when it returned 75 MiB. Another thread would not help: the trim holds the lock of this thread's
@@ -18,7 +19,9 @@ const ARENA_BLOCK_BYTES_MAX = 4 * 1024 * 1024
  */
 const TRIM_EVERY_MS = 5_000
 
-/** Runs until the signal is aborted. */
+/**
+ * Limits the size of arena blocks, then trims the allocator's arenas every 5 s until the signal is aborted.
+ */
 export async function returnFreedMemory(
   { allocator, clock }: { readonly allocator: Allocator; readonly clock: Pick<Clock, 'sleep'> },
   signal: AbortSignal,

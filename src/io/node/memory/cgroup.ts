@@ -10,7 +10,8 @@ import type { MemoryUse } from '#io/memory.ts'
 type Group = () => MemoryUse | undefined
 
 /**
- * The groups that can have a limit, in no particular order. They are found once and read often.
+ * Finds the cgroups that can have a limit, in no particular order. They are found once and read often.
+ *
  * @param root `/` except in tests
  */
 export function findGroups(root: string): readonly Group[] {
@@ -42,7 +43,7 @@ function version2(dir: string): Group {
   return () => {
     const limitBytes = number(text(join(dir, 'memory.max')))
     const usedBytes = number(text(join(dir, 'memory.current')))
-    if (limitBytes === undefined || usedBytes === undefined) return undefined // "max", or gone
+    if (limitBytes === undefined || usedBytes === undefined) return undefined // "max", or the group was removed
     const stat = fields(text(join(dir, 'memory.stat')))
     const free = stat('active_file') + stat('inactive_file') + stat('slab_reclaimable')
     const unwritten = stat('file_dirty') + stat('file_writeback')
@@ -80,7 +81,7 @@ function number(written: string | undefined): number | undefined {
   return /^\d+$/.test(trimmed) ? Number(trimmed) : undefined
 }
 
-/** Undefined if the file cannot be read, for example because it is gone. */
+/** Reads a text file. Returns undefined if that fails, for example because the file no longer exists. */
 export function text(path: string): string | undefined {
   try {
     return readFileSync(path, 'utf8')

@@ -5,7 +5,7 @@ import { releaseWhenIdle } from './idle-release.ts'
 
 const MIB = 1024 * 1024
 
-test('a thread releases its memory when it has grown and is idle, and not again for what it needs', async () => {
+test('releaseWhenIdle releases memory once a grown thread is idle, and not again for its working set', async () => {
   const clock = createVirtualClock()
   const use = { bytes: 30 * MIB, busyMs: 0 }
   let releases = 0

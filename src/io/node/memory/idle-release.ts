@@ -1,29 +1,36 @@
 /**
- * Gives back what one giant call has left in a thread. V8 collects only when a thread allocates again, and the memory
- * of a WebAssembly instance never shrinks. An idle thread would keep hundreds of megabytes for hours.
+ * Releases the memory that a very large call leaves behind in a thread. V8 collects only when a thread
+ * allocates again, and the memory of a WebAssembly instance never shrinks, so an idle thread would keep
+ * hundreds of megabytes for hours.
  */
 import { getHeapStatistics } from 'node:v8'
 import type { Clock } from '#io/clock.ts'
 
 const LOOK_EVERY_MS = 250
-/** A thread that worked for a smaller part of the time between two looks is idle. */
+/** A thread is idle if it was busy for less than this share of the time between two checks. */
 const IDLE_SHARE = 0.1
-/** Well above what an EVM's full cache of code takes. */
+/** Well above the size of an EVM's full code cache. */
 const GROWN_BYTES_MIN = 128 * 1024 * 1024
 
 export interface ThreadUse {
-  /** Of the heap, with buffers and WebAssembly memories. */
+  /** Heap size, including buffers and WebAssembly memories. */
   readonly bytes: number
-  /** Since the thread began. */
+  /** Event loop busy time since the thread started. */
   readonly busyMs: number
 }
 
+/** Measures the memory use and busy time of the current thread. */
 export function threadUse(): ThreadUse {
   const { used_heap_size, external_memory } = getHeapStatistics()
   return { bytes: used_heap_size + external_memory, busyMs: performance.eventLoopUtilization().active }
 }
 
-/** Runs until the signal is aborted. @param release drops caches and collects garbage */
+/**
+ * Calls `release` whenever the thread is idle and has grown by 128 MiB or more. Runs until the signal is
+ * aborted.
+ *
+ * @param release drops caches and collects garbage
+ */
 export async function releaseWhenIdle(
   {
     use,

@@ -8,7 +8,7 @@ import { Worker } from 'node:worker_threads'
 import { createHeapMemory, createProcessMemory } from './memory.ts'
 import { readShared, SHARED_MEMORY_BYTES, shareMemory } from './shared.ts'
 
-/** Creates a root folder with these files. */
+/** Creates a fake root directory with these files. */
 function system(t: TestContext, files: Record<string, string>): string {
   const root = mkdtempSync(join(tmpdir(), 'drover-memory-'))
   t.after(() => rmSync(root, { recursive: true, force: true }))
@@ -30,13 +30,13 @@ const V2 = {
     'anon 90000000\nactive_file 100000000\ninactive_file 200000000\nfile_dirty 7000000\nfile_writeback 3000000\nslab_reclaimable 1000000\n',
 }
 
-test('clean file pages do not count as memory used by a control group (v2)', (t) => {
+test('cgroup v2 usage excludes clean file pages', (t) => {
   assert.deepEqual(read(system(t, V2)), [
     { source: 'cgroup v2', limitBytes: 536_870_912, usedBytes: 500_000_000 - 301_000_000 + 10_000_000 },
   ])
 })
 
-test('the tightest limit among a group and its parents counts', (t) => {
+test('the tightest limit among a cgroup and its ancestors applies', (t) => {
   const root = system(t, {
     ...V2,
     'sys/fs/cgroup/app/memory.max': '600000000\n',
@@ -45,14 +45,14 @@ test('the tightest limit among a group and its parents counts', (t) => {
   assert.deepEqual(read(root), [{ source: 'cgroup v2', limitBytes: 600_000_000, usedBytes: 590_000_000 }])
 })
 
-test('without a limit on the group, the memory of the whole system counts', (t) => {
+test('system memory applies if the cgroup has no limit', (t) => {
   const root = system(t, { ...V2, 'sys/fs/cgroup/app/replica/memory.max': 'max\n' })
   const expected = [{ source: 'system', limitBytes: 1_024_000_000, usedBytes: 614_400_000 }]
   assert.deepEqual(read(root), expected)
   assert.deepEqual(read(system(t, { 'proc/meminfo': MEMINFO })), expected)
 })
 
-test('a control group of the first version is read where the second has no memory', (t) => {
+test('cgroup v1 is read if v2 has no memory controller', (t) => {
   const files = {
     'proc/meminfo': MEMINFO,
     'proc/self/cgroup': '9:name=systemd:/\n4:memory:/app\n0::/\n',
@@ -72,7 +72,7 @@ test('a control group of the first version is read where the second has no memor
   assert.deepEqual(read(system(t, inside)), expected)
 })
 
-test("the operator's limit counts in addition to the system's, and excludes file pages", (t) => {
+test("the operator's limit applies in addition to the system's, and excludes file pages", (t) => {
   const root = system(t, {
     'proc/meminfo': MEMINFO,
     'proc/self/status':
@@ -85,13 +85,13 @@ test("the operator's limit counts in addition to the system's, and excludes file
   })
 })
 
-test('if the system reports nothing, the memory of the process counts', (t) => {
+test('process memory applies if the system reports nothing', (t) => {
   const [use] = read(system(t, {}))
   assert.equal(use?.source, 'process')
   assert.ok(use && use.usedBytes > 1_000_000 && use.limitBytes > use.usedBytes)
 })
 
-test('a heap has its own limit, and collected garbage frees memory', () => {
+test('heap memory has its own limit, and reclaim frees garbage', () => {
   const memory = createHeapMemory()
   const heap = (): number => memory.read()[0]?.usedBytes ?? 0
   let held: unknown[] | undefined = Array.from({ length: 400_000 }, (_, i) => ({ i }))
@@ -103,13 +103,13 @@ test('a heap has its own limit, and collected garbage frees memory', () => {
   assert.ok(heap() < full - 4_000_000, `${heap()} after ${full}`)
 })
 
-test('threads can collect garbage at the same time', async () => {
+test('collectGarbage works in several threads at once', async () => {
   const code = `import(${JSON.stringify(join(import.meta.dirname, 'memory.ts'))}).then((memory) => memory.collectGarbage())`
   const ends = Array.from({ length: 12 }, () => once(new Worker(code, { eval: true }), 'exit'))
   assert.deepEqual(await Promise.all(ends), new Array(12).fill([0]))
 })
 
-test('all threads see the memory that one thread reads', () => {
+test('readShared returns the usage that shareMemory wrote', () => {
   const buffer = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
   assert.deepEqual(readShared(buffer), [])
   const uses = [

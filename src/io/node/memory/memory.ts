@@ -1,6 +1,6 @@
 /**
- * The Memory port, for the whole process (limits of cgroups or the system) and for one thread's heap (V8's
- * limit).
+ * Memory implementations for the whole process (cgroup or system limits) and for one thread's heap (V8's
+ * limit), and the tuning of V8's garbage collector.
  */
 import { join } from 'node:path'
 import { totalmem } from 'node:os'
@@ -10,12 +10,13 @@ import type { Memory, MemoryUse } from '#io/memory.ts'
 import { freeBytes } from '#io/memory-guard.ts'
 import { fields, findGroups, text } from './cgroup.ts'
 
-/** Without `reclaim`, because garbage belongs to a thread. */
+/** Has no `reclaim`, because garbage is collected per thread. */
 export type ProcessMemory = Pick<Memory, 'read'>
 
 /**
- * Memory that the kernel counts: of the process's control groups if one has a limit, otherwise of the whole
- * system.
+ * Creates a reader for the memory that the kernel counts: that of the process's cgroups if one has a limit,
+ * and otherwise that of the whole system.
+ *
  * @param options.maxBytes an additional limit set by the operator
  * @param root `/` except in tests
  */
@@ -38,7 +39,10 @@ export function createProcessMemory(
   }
 }
 
-/** The heap of this thread. V8 ends the whole process when one thread's heap reaches its limit. */
+/**
+ * Creates a Memory for this thread's heap. V8 terminates the whole process when any thread's heap reaches its
+ * limit.
+ */
 export function createHeapMemory(): Memory {
   return {
     read() {
@@ -49,7 +53,7 @@ export function createHeapMemory(): Memory {
   }
 }
 
-/** Combines the memory of this thread and of its process. */
+/** Combines the limits of this thread's heap and of its process into one Memory. */
 export function joinMemories(heap: Memory, process: ProcessMemory): Memory {
   return { read: () => [...process.read(), ...heap.read()], reclaim: () => heap.reclaim() }
 }
@@ -69,17 +73,20 @@ function processBytes(root: string): number {
   return bytes === 0 ? process.memoryUsage.rss() : bytes
 }
 
-/** With less free memory, V8's thrift is worth its pauses. */
+/** With less free memory than this, V8's frequent collections are worth their pauses. */
 const AMPLE_BYTES = 1024 * 1024 * 1024
 
+/** Returns true if at least 1 GiB is free beyond the memory guard's reserve. */
 export function isAmple(memory: ProcessMemory): boolean {
   return freeBytes(memory.read()) >= AMPLE_BYTES
 }
 
 /**
- * Lets each heap of this process grow to three times its live objects before a full collection, if memory is ample.
- * V8 itself chooses up to four times, but gives a heap of 20 MB only about 8 MB more. Long answers fill these every
- * second or two, and each collection occupies four helper threads of normal priority.
+ * Lets each heap of this process grow to three times its live size before a full collection, if memory is
+ * ample.
+ *
+ * V8 itself allows up to four times, but grants a 20 MB heap only about 8 MB more. Large responses fill that
+ * every second or two, and each collection occupies four helper threads at normal priority.
  */
 export function collectLessOften(memory: ProcessMemory): void {
   // V8 reads this number after each collection, so it may change while V8 runs. Most flags may not.
@@ -87,8 +94,9 @@ export function collectLessOften(memory: ProcessMemory): void {
 }
 
 /**
- * The opposite, for a process with many connections. Their objects live long, so V8 would grow its young
- * generation to 128 MB, and let a large old one triple before it collects. V8 reads both numbers at each use.
+ * Tunes V8 for a small heap, in a process with many connections. Their objects are long-lived, so V8 would
+ * grow the young generation to 128 MB and let a large old generation triple before collecting. V8 reads both
+ * flags on each use.
  */
 export function keepHeapSmall(): void {
   setFlagsFromString('--semi-space-growth-factor=1')
@@ -98,8 +106,8 @@ export function keepHeapSmall(): void {
 const SWEPT_BYTES = 2 * 1024 * 1024
 
 /**
- * Gives a function that counts bytes of short-lived buffers, and collects the young generation after every 2 MiB.
- * V8 itself lets tens of megabytes pile up, which the allocator then never returns.
+ * Creates a function that counts the bytes of short-lived buffers and collects the young generation after
+ * every 2 MiB. V8 would let tens of megabytes pile up, which the allocator then never returns.
  */
 export function createBufferSweeper(): (bytes: number) => void {
   let unswept = 0
@@ -115,17 +123,19 @@ type Collector = (options?: { readonly type: 'minor' }) => void
 let collect: Collector | undefined
 
 /**
- * Collects this thread's garbage. Bodies and answers are outside V8's heap, so V8 would not collect them
- * before memory runs out.
+ * Runs a full garbage collection in this thread. Request and response bodies are outside V8's heap, so V8
+ * would not collect them before memory runs out.
  */
 export function collectGarbage(): void {
   collector()()
 }
 
 /**
- * Collects the garbage from loading the program, about 10 MB in each thread, which an idle thread would keep for
- * hours. Not if the machine or the control group has ample memory: this and the collections that V8 then adds
- * take a third of the CPU of a start. Near `--max-memory` the memory guard collects.
+ * Collects the garbage from loading the program, about 10 MB per thread, which an idle thread would keep for
+ * hours.
+ *
+ * Does nothing if the machine or cgroup has ample memory, because this collection and those that V8 then adds
+ * take a third of the startup CPU time. Near `--max-memory`, the memory guard collects instead.
  */
 export function collectAfterLoading(): void {
   if (!isAmple(createProcessMemory({ maxBytes: undefined }))) collectGarbage()

@@ -9,16 +9,16 @@ import type { ProcessMemory } from './memory.ts'
 const SOURCES: readonly MemoryUse['source'][] = ['cgroup v2', 'cgroup v1', 'system', 'option', 'process']
 /** The operator's limit and the kernel's. */
 const USES_MAX = 2
-/** Numbers for each limit: source (from 1; 0: none), bytes used, limit. */
+/** Numbers per limit: the source (from 1; 0 means none), the bytes used, and the limit. */
 const NUMBERS = 3
 
 export const SHARED_MEMORY_BYTES = USES_MAX * NUMBERS * 8
 
-/** Reads the memory now and writes it to the shared buffer. */
+/** Samples the process's memory use and writes it to the shared buffer. */
 export function shareMemory(memory: ProcessMemory, buffer: SharedArrayBuffer): void {
   const numbers = new Float64Array(buffer)
   const uses = memory.read()
-  assert(uses.length <= USES_MAX, 'a process has two limits at most')
+  assert(uses.length <= USES_MAX, 'a process has at most two memory limits')
   for (let i = 0; i < USES_MAX; i++) {
     const use = uses[i]
     const row =
@@ -27,7 +27,7 @@ export function shareMemory(memory: ProcessMemory, buffer: SharedArrayBuffer): v
   }
 }
 
-/** The numbers as last written. Aligned 8-byte numbers are never torn between two writes. */
+/** Returns the memory use that was last written to the buffer. Aligned 8-byte numbers are never torn. */
 export function readShared(buffer: SharedArrayBuffer): readonly MemoryUse[] {
   const numbers = new Float64Array(buffer)
   const uses: MemoryUse[] = []

@@ -1,4 +1,4 @@
-/** Messages over one socket, each with its length before it: the same for TCP, Unix sockets and TLS. */
+/** The Connection implementation: length-prefixed messages over one TCP, Unix or TLS socket. */
 import type { Socket } from 'node:net'
 import { Fault } from '#lib/fault.ts'
 import { type Connection, losing, MESSAGE_BYTES_MAX, tooLong } from '#io/net/transport.ts'
@@ -11,6 +11,7 @@ export const CLOSE_TIMEOUT_MS = 5_000
 /** First bytes of a TLS record: an alert or a handshake, and the version. */
 const TLS_RECORDS: readonly number[] = [0x0315, 0x0316]
 
+/** Wraps a socket that a server has accepted. */
 export function accepted(socket: Socket): Connection {
   const peer = peerOf(socket)
   const stream = new MessageStream()
@@ -22,7 +23,12 @@ export function peerOf(socket: Socket): string {
   return `${socket.remoteAddress ?? 'local'}:${socket.remotePort ?? ''}`
 }
 
-/** @param length of a message over the limit @returns whether to read on */
+/**
+ * Destroys the socket if the peer announced an oversized message.
+ *
+ * @param length the announced length, or undefined if all messages were within the limit
+ * @returns true if reading may continue
+ */
 export function refuse(
   length: number | undefined,
   from: { readonly stream: MessageStream; readonly socket: Socket; readonly peer: string },
@@ -33,7 +39,7 @@ export function refuse(
 
 function explainLength(length: number, peer: string, bytesMax: number): Fault {
   if (!TLS_RECORDS.includes(length & 0xffff)) return tooLong(peer, length, bytesMax)
-  const message = `${peer} speaks TLS, and this process does not: give all processes of the cluster --tls-cert, --tls-key and --tls-ca, or none`
+  const message = `${peer} uses TLS, but this process does not: set --tls-cert, --tls-key and --tls-ca on all processes of the cluster, or on none`
   return new Fault('door/tls', message, { peer })
 }
 
@@ -46,7 +52,7 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
   const flush = (): void => {
     if (!isLost) outbox.flush()
   }
-  // Replies to the messages of one read leave together, and need no further turn of the event loop.
+  // Replies to the messages of one read are written together, without another event loop turn.
   stream.onDelivered = flush
   socket.on('error', (error) => (cause = error))
   socket.on('close', () => {

@@ -1,16 +1,23 @@
-/** A connection that exists before its messages can travel. Calls of its user wait until they can. */
+/**
+ * A Connection whose TLS handshake is still in progress. Calls are queued and replayed once it is
+ * established.
+ */
 import type { Socket } from 'node:net'
 import type { Connection } from '#io/net/transport.ts'
 
 export interface EarlyConnection {
   readonly connection: Connection
-  /** From now on messages travel over this one. */
+  /** Forwards all queued and future calls to the established connection. */
   become(real: Connection): void
-  /** The first cause counts. */
+  /** Reports the connection as lost. Only the first cause is kept. */
   lose(cause: unknown): void
 }
 
-/** @param wire is destroyed where its user closes the connection early */
+/**
+ * Creates a pending connection.
+ *
+ * @param socket destroyed if the connection is closed before it is established
+ */
 export function createEarlyConnection(wire: Socket, peer: string): EarlyConnection {
   let real: Connection | undefined
   let loss: { readonly cause: unknown } | undefined

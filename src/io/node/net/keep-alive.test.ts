@@ -3,7 +3,7 @@ import test from 'node:test'
 import { waitFor } from '#test/support/wait.ts'
 import { createTransport } from './transport.ts'
 
-test('the kernel probes both ends of a silent connection', {
+test('TCP keep-alive is enabled at both ends of an idle connection', {
   skip: process.platform !== 'linux',
 }, async (t) => {
   const transport = createTransport()

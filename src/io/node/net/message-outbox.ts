@@ -1,6 +1,7 @@
 /**
- * Messages on their way to a socket, each with its length before it. Short messages of one loop turn leave as one copy, in an array that
- * is used again once the system has taken it. Large parts are written without a copy.
+ * The write buffer for length-prefixed messages on one socket. Short messages of one event loop turn are
+ * copied into one scratch buffer, which is reused once the OS has accepted it. Large parts are written
+ * without a copy.
  */
 import type { Socket } from 'node:net'
 import { Fault } from '#lib/fault.ts'
@@ -8,7 +9,10 @@ import { MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
 import { DirectWriter } from '#io/node/net/direct/direct-write.ts'
 import { LENGTH_BYTES } from './message-stream.ts'
 
-/** Up to this size one copy of all messages costs less than a write of each. A piece of a long answer is longer. */
+/**
+ * Up to this size, one copy of all messages is cheaper than a write for each. A piece of a large response is
+ * longer.
+ */
 const JOINED_BYTES_MAX = 32 * 1024
 /** Up to this size a part is copied together with its neighbours. */
 const COPIED_BYTES_MAX = 4 * 1024
@@ -30,12 +34,19 @@ export class MessageOutbox {
     return this.#queued.length === 0
   }
 
-  /** @throws Fault net/message-too-large */
+  /**
+   * Queues one message.
+   *
+   * @throws Fault net/message-too-large
+   */
   put(parts: readonly Uint8Array[]): void {
     let length = 0
     for (const part of parts) length += part.length
     if (length > MESSAGE_BYTES_MAX)
-      throw new Fault('net/message-too-large', `a message of ${length} bytes is over ${MESSAGE_BYTES_MAX}`)
+      throw new Fault(
+        'net/message-too-large',
+        `message of ${length} bytes exceeds the limit of ${MESSAGE_BYTES_MAX}`,
+      )
     this.#queued.push(length, ...parts)
     this.bytes += LENGTH_BYTES + length
   }
@@ -52,7 +63,7 @@ export class MessageOutbox {
   }
 
   #writeJoined(queued: readonly (Uint8Array | number)[], bytes: number): void {
-    // Until the system has taken what was written, it may still read from the scratch array.
+    // A pending write may still reference the scratch buffer.
     const out = this.#socket.writableLength > 0 ? Buffer.allocUnsafe(bytes) : this.#scratch
     let at = 0
     for (const part of queued) at = copy(part, out, at)
@@ -91,7 +102,7 @@ export class MessageOutbox {
   }
 }
 
-/** A part's bytes, or a length as bytes; where the next ones go. */
+/** Copies a part, or encodes a length prefix, and returns the next offset. */
 function copy(part: Uint8Array | number, out: Buffer, at: number): number {
   if (typeof part === 'number') return out.writeUInt32LE(part, at)
   out.set(part, at)

@@ -1,13 +1,13 @@
 /**
- * A stream of bytes as messages, each with its length before it. The socket reads into one array again and again. A message that fits is
- * delivered as a view of that array; a longer one gets an array of its own, and the socket reads into it directly.
+ * Splits a byte stream into length-prefixed messages. The socket reads into one reusable buffer. A message
+ * that fits is delivered from that buffer; a longer one gets its own array, which the socket fills directly.
  */
 import { MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
 
 export const LENGTH_BYTES = 4
-/** With room for several of the pieces in which long answers travel. Pages that nothing is read into cost nothing. */
+/** Holds several pieces of a large response. Pages that are never read into cost no memory. */
 const READ_BYTES = 256 * 1024
-/** Less room than this is not worth a read. */
+/** With less free space than this, a read is not worthwhile and the buffer is compacted. */
 const ROOM_BYTES_MIN = 64 * 1024
 
 export class MessageStream {
@@ -15,30 +15,38 @@ export class MessageStream {
   #lends = false
   #bytesMax = MESSAGE_BYTES_MAX
   readonly #buffer = new Uint8Array(READ_BYTES)
-  /** Read and not yet delivered. */
+  /** The range that has been read but not yet delivered. */
   #start = 0
   #end = 0
-  /** A message that is longer than the array. */
+  /** A message that is longer than the buffer. */
   #long: Uint8Array | undefined
   #longFilled = 0
   /** True while the messages of one read are delivered. `onDelivered` follows. */
   isDelivering = false
   onDelivered = (): void => {}
 
-  /** @param bytes `lent`: each message is overwritten after the handler has returned @param bytesMax of one message */
+  /**
+   * Sets the message handler.
+   *
+   * @param bytes `lent`: each message is overwritten after the handler returns
+   * @param bytesMax the size limit of one message
+   */
   deliverTo(handler: (message: Uint8Array) => void, bytes: 'lent' | undefined, bytesMax: number): void {
     this.#deliver = handler
     this.#lends = bytes === 'lent'
     this.#bytesMax = bytesMax
   }
 
-  /** Where the next bytes go; never empty. */
+  /** Returns the buffer for the next read. It is never empty. */
   room(): Uint8Array {
     if (this.#long !== undefined) return this.#long.subarray(this.#longFilled)
     return this.#end === 0 ? this.#buffer : this.#buffer.subarray(this.#end)
   }
 
-  /** So many bytes have been put into `room`. Returns the length of a message that is over the limit. */
+  /**
+   * Processes `count` bytes that were read into `freeSpace()`. Returns the length of an oversized message, if
+   * one is announced.
+   */
   took(count: number): number | undefined {
     this.isDelivering = true
     const tooLong = this.#deliverWhole(count)
@@ -66,7 +74,7 @@ export class MessageStream {
     return undefined
   }
 
-  /** As `took`, for bytes that the socket has read into an array of its own. */
+  /** Like `commit`, for bytes that the socket has read into its own buffer. */
   take(bytes: Uint8Array): number | undefined {
     for (let at = 0; at < bytes.length; ) {
       const room = this.room()
@@ -97,7 +105,7 @@ export class MessageStream {
     return this.#bytesMax
   }
 
-  /** Moves the rest to the front where little room follows it. */
+  /** Moves the undelivered bytes to the start of the buffer if little free space follows them. */
   #makeRoom(): void {
     if (this.#start === this.#end) {
       this.#start = 0

@@ -10,15 +10,19 @@ import { LockTaken, lockFile } from '#io/node/disk/folder-lock.ts'
 import { Fault } from '#lib/fault.ts'
 
 export interface PortClaim {
-  /** The real one in place of 0. */
+  /** The actual port, if 0 was requested. */
   readonly port: number
-  /** Several sockets may listen on it. */
+  /** True if several sockets can listen on the port (SO_REUSEPORT). */
   readonly canShare: boolean
-  /** Lets others have it. */
+  /** Releases the claim, so that other processes can use the port. */
   release(): void
 }
 
-/** The port is free when this returns, and no other process that asks here gets it. @throws Fault net/port-in-use, net/refused */
+/**
+ * Claims a port. It is free when this returns, and no other Drover process can claim it until it is released.
+ *
+ * @throws Fault net/port-in-use, net/refused
+ */
 export async function claimPort(host: string, wanted: number): Promise<PortClaim> {
   const port = await tryListen(host, wanted, false)
   const release = lockPort(host, port)
@@ -32,9 +36,9 @@ export async function claimPort(host: string, wanted: number): Promise<PortClaim
   }
 }
 
-/** The system shares a port among processes of one user only, so the lock need not be seen by others. */
+/** The OS shares a port only among processes of one user, so other users need not see the lock. */
 function lockPort(host: string, port: number): () => void {
-  // By number, because a container may run as a user without a name.
+  // Use the numeric user ID, because a container may run as a user without a name.
   const name = `drover-${process.geteuid?.() ?? 'own'}-${host.replaceAll(/[^\w.-]/g, '_')}-${port}.lock`
   try {
     return lockFile(join(tmpdir(), name))
@@ -54,7 +58,7 @@ async function canShare(host: string, port: number): Promise<boolean> {
   }
 }
 
-/** Listens for a moment. Returns the port. */
+/** Binds the port briefly and returns its number. */
 async function tryListen(host: string, port: number, reusePort: boolean): Promise<number> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
   const server = createServer((socket) => socket.destroy())
@@ -75,6 +79,6 @@ async function tryListen(host: string, port: number, reusePort: boolean): Promis
 }
 
 function inUse(host: string, port: number, cause: unknown): Fault {
-  const message = `${host}:${port} is taken: stop the process there or choose another port with --port`
+  const message = `${host}:${port} is already in use: stop the process there or choose another port with --port`
   return new Fault('net/port-in-use', message, { host, port }, { cause })
 }

@@ -41,14 +41,14 @@ function testAll(): void {
     end: () => {},
   }))
 
-  /** Until the test ends. Gives the port. */
+  /** Listens until the test ends, and returns the port. */
   const listen = async (t: TestContext, onConnection: (connection: Connection) => void): Promise<number> => {
     const listener = await createTransport(host).listen('127.0.0.1:0', onConnection)
     t.after(() => listener.close())
     return Number(listener.address.split(':')[1])
   }
 
-  test('a host that speaks first is heard, also when its message is long', async (t) => {
+  test("a TLS client receives a server's first message, even a long one", async (t) => {
     const message = new Uint8Array(1_000_000).fill(7)
     const port = await listen(t, (connection) => {
       connection.send(message)
@@ -66,8 +66,8 @@ function testAll(): void {
     assert.deepEqual(got, [message, Uint8Array.of(1)])
   })
 
-  test('Unix sockets stay plain', async () => {
-    const address = `unix:${join(dir, 'door')}`
+  test('Unix sockets do not use TLS', async () => {
+    const address = `unix:${join(dir, 'socket')}`
     const listener = await createTransport(host).listen(address, () => {})
     const connection = await createTransport().connect(address, { timeoutMs: 5_000 })
     connection.close()
@@ -85,24 +85,24 @@ function testAll(): void {
       name: 'an expired certificate of a caller',
       ends: [host, expired],
       says: [
-        /the certificate of \S+ is refused: it has expired\. Replace --tls-cert there/,
-        /refuses the certificate of this process: it has expired\. Replace --tls-cert here/,
+        /rejected the certificate of \S+: it has expired\. Replace --tls-cert on that process/,
+        /rejected the certificate of this process: it has expired\. Replace --tls-cert on this process/,
       ],
     },
     {
       name: 'an expired certificate of a host',
       ends: [expired, caller],
       says: [
-        /refuses the certificate of this process: it has expired\. Replace --tls-cert here/,
-        /the certificate of \S+ is refused: it has expired\. Replace --tls-cert there/,
+        /rejected the certificate of this process: it has expired\. Replace --tls-cert on this process/,
+        /rejected the certificate of \S+: it has expired\. Replace --tls-cert on that process/,
       ],
     },
     {
       name: 'a certificate of another CA',
       ends: [host, { ...foreign, ca: caller.ca }],
       says: [
-        /the certificate of \S+ is refused: the CA of the cluster \(--tls-ca\) has not signed it/,
-        /refuses the certificate of this process: the CA of the cluster \(--tls-ca\) has not signed it/,
+        /rejected the certificate of \S+: the CA of the cluster \(--tls-ca\) has not signed it/,
+        /rejected the certificate of this process: the CA of the cluster \(--tls-ca\) has not signed it/,
       ],
     },
     {
@@ -114,8 +114,8 @@ function testAll(): void {
       name: 'a caller without TLS',
       ends: [host, undefined],
       says: [
-        /calls without TLS: give that process --tls-cert, --tls-key and --tls-ca/,
-        /speaks TLS, and this process does not: give all processes of the cluster --tls-cert/,
+        /connected without TLS: set --tls-cert, --tls-key and --tls-ca on that process/,
+        /uses TLS, but this process does not: set --tls-cert/,
       ],
     },
     {
@@ -123,13 +123,13 @@ function testAll(): void {
       ends: [undefined, caller],
       code: 'net/unreachable',
       says: [
-        /speaks TLS, and this process does not: give all processes of the cluster --tls-cert/,
-        /no TLS with \S+: .*Do both ends have --tls-cert, --tls-key and --tls-ca\?/,
+        /uses TLS, but this process does not: set --tls-cert/,
+        /TLS handshake with \S+ failed: .*Do both ends have --tls-cert, --tls-key and --tls-ca\?/,
       ],
     },
   ]
   for (const { name, ends, says, code = 'door/tls' } of cases)
-    test(`${name} is one clear fault at each end`, async (t) => {
+    test(`${name} produces one clear Fault at each end`, async (t) => {
       const logged: string[] = []
       const refused = Promise.withResolvers<void>()
       const parts = { clock: createClock(), random: createRandom() }
@@ -170,12 +170,12 @@ function testAll(): void {
     'is frozen': () => {},
     'resets the connection': (socket) => socket.once('data', () => socket.resetAndDestroy()),
     'closes the connection': (socket) => socket.once('data', () => socket.end()),
-    'ends before its word': (socket) =>
+    'ends before its verdict': (socket) =>
       tls.createServer(host, (secured) => secured.end()).emit('connection', socket),
-    'freezes before its word': (socket) => tls.createServer(host).emit('connection', socket),
+    'freezes before its verdict': (socket) => tls.createServer(host).emit('connection', socket),
   }
   for (const [name, mishap] of Object.entries(mishaps))
-    test(`a host that ${name} in the handshake may be called again`, async (t) => {
+    test(`connect fails with the retryable net/unreachable if the server ${name} in the TLS handshake`, async (t) => {
       const server = net.createServer((socket) => {
         t.after(() => socket.destroy())
         mishap(socket.on('error', () => {}))
@@ -188,7 +188,7 @@ function testAll(): void {
       })
     })
 
-  test('a caller is at the door before its handshake, and is cut off where that does not end', async (t) => {
+  test('a connection is accepted before its TLS handshake, and closed if that times out', async (t) => {
     t.mock.timers.enable({ apis: ['setTimeout'] })
     const came = Promise.withResolvers<Connection>()
     const socket = net.connect(await listen(t, came.resolve), '127.0.0.1')
@@ -197,11 +197,11 @@ function testAll(): void {
     socket.resume()
     ;(await came.promise).onLost(lost.resolve)
     t.mock.timers.tick(TLS_HANDSHAKE_TIMEOUT_MS)
-    assert.match(messageOf(await lost.promise), /no handshake within 4000 ms/)
+    assert.match(messageOf(await lost.promise), /timed out after 4000 ms/)
     await closed
   })
 
-  test('callers that reset their connection at any moment are lost at once, and cost the host nothing else', async (t) => {
+  test('a client reset at any point is reported immediately and does not affect the server', async (t) => {
     const losses: Promise<unknown>[] = []
     const port = await listen(t, (connection) => {
       losses.push(new Promise((resolve) => connection.onLost(resolve)))
@@ -218,10 +218,10 @@ function testAll(): void {
     }
     const last = await createTransport(caller).connect(`127.0.0.1:${port}`, { timeoutMs: 5_000 })
     last.close()
-    for (const cause of await Promise.all(losses)) assert.doesNotMatch(String(cause), /no handshake within/)
+    for (const cause of await Promise.all(losses)) assert.doesNotMatch(String(cause), /timed out after/)
   })
 
-  test('a door that closes a caller in its handshake ends the connection', async (t) => {
+  test('closing a connection during its TLS handshake closes the socket', async (t) => {
     const port = await listen(t, (connection) => connection.close())
     const socket = net.connect(port, '127.0.0.1')
     socket.resume()

@@ -1,11 +1,11 @@
 /**
- * TLS between the processes of a cluster. Both ends show a certificate that the cluster's own CA signed. The CA
- * signs for no other purpose, so the signature alone proves membership, and host names are not compared.
+ * Mutual TLS between the processes of a cluster. Both ends present a certificate signed by the cluster's own
+ * CA. That CA signs nothing else, so the signature alone proves membership and host names are not checked.
  *
- * Node closes the connection of a refused certificate without a reason, and in TLS 1.3 the caller's handshake is
- * over by then. So each end judges the other's certificate itself, and sends one message, its *word*: empty, or the
- * code of its refusal. The host's word comes first. No other message of the host can then arrive before the caller
- * has set its handlers.
+ * Node closes the connection on a rejected certificate without giving a reason, and in TLS 1.3 the client's
+ * handshake has already completed by then. Each end therefore verifies the other's certificate itself and
+ * sends one verdict message: empty to accept, or an error code to reject. The server sends its verdict first,
+ * so no other server message can arrive before the client has set its handlers.
  */
 import type { Socket } from 'node:net'
 import tls from 'node:tls'
@@ -14,11 +14,11 @@ import type { Connection } from '#io/net/transport.ts'
 import { accepted, peerOf } from './connection.ts'
 import { createEarlyConnection } from './early-connection.ts'
 
-/** All in PEM. */
+/** A process's TLS credentials, all in PEM. */
 export interface TlsIdentity {
   readonly cert: string
   readonly key: string
-  /** Of the cluster. */
+  /** The certificate of the cluster's CA. */
   readonly ca: string
 }
 
@@ -26,9 +26,9 @@ export interface TlsIdentity {
 export const TLS_HANDSHAKE_TIMEOUT_MS = 4_000
 const WORD_BYTES_MAX = 100
 const TAKEN = new Uint8Array()
-/** Node refuses no certificate: `hearWord` does, and tells the other end why. */
+/** Node rejects no certificate itself: `awaitVerdict` does, and reports the reason to the peer. */
 const TERMS = { minVersion: 'TLSv1.3', rejectUnauthorized: false } as const
-/** `protocol_version` (RFC 8446 §6.2). A caller without TLS learns from it what is wrong. */
+/** A `protocol_version` alert (RFC 8446 §6.2). It lets a client without TLS detect the mismatch. */
 const ALERT = Uint8Array.of(0x15, 3, 3, 0, 2, 2, 70)
 const PLAIN: readonly unknown[] = ['ERR_SSL_WRONG_VERSION_NUMBER', 'ERR_SSL_HTTP_REQUEST']
 
@@ -38,12 +38,16 @@ const REASONS: ReadonlyMap<string, string> = new Map([
   ['INVALID_PURPOSE', 'its extended key usage must allow both serverAuth and clientAuth'],
 ])
 
-/** The caller's socket, before its handshake. */
+/** Opens the client's TLS socket. The handshake is still pending when this returns. */
 export function callSecured(place: tls.ConnectionOptions, identity: TlsIdentity): tls.TLSSocket {
   return tls.connect({ ...place, ...identity, ...TERMS, checkServerIdentity: () => undefined })
 }
 
-/** Resolves when both ends have taken each other's certificate. @throws Fault door/tls, net/unreachable */
+/**
+ * Completes the client side. Resolves when both ends have accepted each other's certificate.
+ *
+ * @throws Fault door/tls, net/unreachable
+ */
 export function takeHost(connection: Connection, socket: tls.TLSSocket): Promise<void> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
   const taken = (): void => {
@@ -56,7 +60,10 @@ export function takeHost(connection: Connection, socket: tls.TLSSocket): Promise
   return promise
 }
 
-/** A connection to a caller. It is there before the handshake, so that it counts as a stranger at the door. */
+/**
+ * Starts the server side of TLS on an accepted socket. The connection is returned before the handshake
+ * completes, so that it counts towards the listener's limit of unauthenticated connections.
+ */
 export function acceptSecured(wire: Socket, identity: TlsIdentity): Connection {
   const peer = peerOf(wire)
   const { connection: early, lose, become } = createEarlyConnection(wire, peer)
@@ -65,8 +72,8 @@ export function acceptSecured(wire: Socket, identity: TlsIdentity): Connection {
     wire.destroy()
   }, TLS_HANDSHAKE_TIMEOUT_MS)
   wire.once('close', () => clearTimeout(timer))
-  wire.on('error', () => {}) // of the alert below; the TLS server tells of all others
-  // A server for each connection, because Node does not tell to which connection a failed handshake belongs.
+  wire.on('error', () => {}) // from writing the alert below; the TLS server reports all others
+  // One server per connection, because Node does not report which connection a failed handshake belongs to.
   const server = tls.createServer({ ...identity, ...TERMS, requestCert: true }, (socket) => {
     const connection = accepted(socket)
     const taken = (): void => {
@@ -79,28 +86,38 @@ export function acceptSecured(wire: Socket, identity: TlsIdentity): Connection {
   server.once('tlsClientError', (cause: NodeJS.ErrnoException) => {
     if (!PLAIN.includes(cause.code)) return lose(noTls(peer, cause))
     wire.write(ALERT)
-    lose(tlsFault(peer, `${peer} calls without TLS: give that process --tls-cert, --tls-key and --tls-ca`))
+    lose(
+      tlsFault(peer, `${peer} connected without TLS: set --tls-cert, --tls-key and --tls-ca on that process`),
+    )
   })
   server.emit('connection', wire)
   return early
 }
 
 interface Verdict {
-  /** Both ends take each other's certificate. Messages that follow go to the handler that is set here. */
+  /**
+   * Called when both ends have accepted each other's certificate. It must set the handler for further
+   * messages.
+   */
   readonly taken: () => void
   readonly lost: (cause: unknown) => void
 }
 
-/** Refuses the other end, or waits for its word. */
+/** Rejects the peer's certificate if it is invalid, and otherwise waits for the peer's verdict. */
 function hearWord(connection: Connection, socket: tls.TLSSocket, { taken, lost }: Verdict): void {
   const { peer } = connection
   connection.onLost(lost)
   // Node would first write what is queued, and with TLS it may wait for that forever after a reset.
   socket.once('end', () => socket.destroy())
   if (!socket.authorized) {
-    // Node gives the code, and declares an Error.
+    // Node's types declare an Error, but the value is the error code.
     const code = String(socket.authorizationError)
-    lost(tlsFault(peer, `the certificate of ${peer} is refused: ${reasonOf(code)}. Replace --tls-cert there`))
+    lost(
+      tlsFault(
+        peer,
+        `rejected the certificate of ${peer}: ${reasonOf(code)}. Replace --tls-cert on that process`,
+      ),
+    )
     connection.onMessage(() => {}, undefined, WORD_BYTES_MAX)
     connection.send(Buffer.from(code))
     return connection.close()
@@ -110,7 +127,7 @@ function hearWord(connection: Connection, socket: tls.TLSSocket, { taken, lost }
     const reason = reasonOf(Buffer.from(word).toString())
     throw tlsFault(
       peer,
-      `${peer} refuses the certificate of this process: ${reason}. Replace --tls-cert here`,
+      `${peer} rejected the certificate of this process: ${reason}. Replace --tls-cert on this process`,
     )
   }
   connection.onMessage(take, undefined, WORD_BYTES_MAX)
@@ -121,8 +138,9 @@ function reasonOf(code: string): string {
 }
 
 /**
- * The caller's handshake failed before a certificate was judged. A frozen, dying or full host causes a timeout, a
- * reset or a close, so the caller may try again. A host without TLS closes too, so the message keeps its hint.
+ * Creates the Fault for a client handshake that failed before a certificate was verified. A frozen, dying or
+ * overloaded server causes a timeout, reset or close, so these are retryable. A server without TLS also
+ * closes the connection, so the message keeps its hint.
  */
 export function failedCall(address: string, cause: unknown): Fault {
   const fault = noTls(address, cause)
@@ -137,7 +155,7 @@ function protocolErrorOf(cause: unknown): string | undefined {
 
 function noTls(peer: string, cause: unknown): Fault {
   const why = protocolErrorOf(cause) ?? messageOf(cause)
-  const message = `no TLS with ${peer}: ${why}. Do both ends have --tls-cert, --tls-key and --tls-ca?`
+  const message = `TLS handshake with ${peer} failed: ${why}. Do both ends have --tls-cert, --tls-key and --tls-ca?`
   return new Fault('door/tls', message, { peer }, { cause })
 }
 

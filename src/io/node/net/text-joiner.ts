@@ -1,12 +1,13 @@
 /**
- * Joins the pieces of the messages that an execution client sends on one connection. A witness has many
- * megabytes, so the pieces are joined only once, at the end. A response over the limit is skipped, and its
- * call gets geth's error for that case. Other calls on the connection continue.
+ * Reassembles the fragments of the messages that an execution client sends on one connection. A witness is
+ * many megabytes long, so the fragments are concatenated only once, at the end. An oversized response is
+ * skipped and replaced by geth's "response too large" error, so other calls on the connection are not
+ * affected.
  */
 export interface TextJoiner {
-  /** Takes the next piece of a text. False where the text is over the limit and no call waits for it. */
+  /** Adds the next fragment. Returns false if the message is oversized and is not the response to a call. */
   add(piece: Buffer): boolean
-  /** The text is whole. */
+  /** Completes the current message. */
   end(): void
 }
 
@@ -36,7 +37,7 @@ export function createTextJoiner(bytesMax: number, onText: (text: string) => voi
 }
 
 const RESPONSE = /^\{"jsonrpc":"2\.0","id":(\d+),/
-/** Room for the beginning of a response, up to its id. */
+/** Enough bytes for the start of a response, up to its ID. */
 const ID_BYTES_MAX = 64
-/** geth's own words where a result is over its limit. */
+/** geth's error for a result over its size limit. */
 const TOO_LARGE = '{"code":-32003,"message":"response too large"}'

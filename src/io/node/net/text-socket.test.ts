@@ -12,7 +12,7 @@ let folder: string
 let server: Server
 let url: string
 
-/** Answers a text with what the text names. */
+/** Responds to a message with the behaviour that the message names. */
 function answer(socket: Socket, text: string): void {
   if (text === 'two') socket.write('first\nsecond\n')
   else if (text === 'large')
@@ -39,12 +39,12 @@ after(() => {
   rmSync(folder, { recursive: true })
 })
 
-/** Sends after the welcome, and closes after `count` further texts. */
+/** Sends a message after the welcome, and closes after `count` further messages. */
 async function talk(send: string, count = 1): Promise<{ texts: string[]; lost: unknown }> {
   const connection = await client.connect(url, limits)
   const { promise, resolve } = Promise.withResolvers<unknown>()
   const texts: string[] = []
-  await new Promise((later) => setTimeout(later, 20)) // what comes before the handler is set must not be lost
+  await new Promise((later) => setTimeout(later, 20)) // messages that arrive before the handler is set must not be lost
   connection.onLost(resolve)
   connection.onMessage((text) => {
     if (texts.push(text) === 1) connection.send(send)
@@ -53,14 +53,14 @@ async function talk(send: string, count = 1): Promise<{ texts: string[]; lost: u
   return { texts, lost: await promise }
 }
 
-test('texts arrive whole and in order, in however many pieces they came', async () => {
+test('the IPC client reassembles fragmented messages in order', async () => {
   assert.deepEqual((await talk('hello')).texts, ['welcome', 'echo hello'])
   assert.deepEqual((await talk('two', 2)).texts, ['welcome', 'first', 'second'])
   const { texts } = await talk('x3000000')
   assert.equal(texts[1], 'é'.repeat(1_500_000))
 })
 
-test('a response over the limit is an error of its call alone', async () => {
+test('the IPC client fails only the call whose response is oversized', async () => {
   const { texts } = await talk('large', 2)
   assert.deepEqual(JSON.parse(texts[1] ?? ''), {
     ...{ jsonrpc: '2.0', id: 7 },
@@ -69,20 +69,23 @@ test('a response over the limit is an error of its call alone', async () => {
   assert.equal(texts[2], 'next')
 })
 
-test('any other text over the limit loses the connection instead of filling memory', async () => {
+test('the IPC client closes the connection on any other oversized message', async () => {
   const { texts, lost } = await talk('x4000002')
   assert.deepEqual(texts, ['welcome'])
   assert.match(String(lost), /over 4000000 bytes/)
 })
 
-test('the loss is told when the client ends', async () => {
+test('the IPC client reports the loss when the node closes the socket', async () => {
   assert.match(String((await talk('go away')).lost), /closed the connection/)
 })
 
-test('a socket that cannot be opened says what to do', async () => {
+test('the IPC client explains why a socket cannot be opened', async () => {
   const code = 'net/unreachable'
-  await assert.rejects(client.connect('ipc:/nowhere/geth.ipc', limits), { code, message: /Start the client/ })
+  await assert.rejects(client.connect('ipc:/nowhere/geth.ipc', limits), {
+    code,
+    message: /Start the execution client/,
+  })
   const file = join(folder, 'file')
   writeFileSync(file, '')
-  await assert.rejects(client.connect(`ipc:${file}`, limits), { code, message: /no process listens there/ })
+  await assert.rejects(client.connect(`ipc:${file}`, limits), { code, message: /no process is listening/ })
 })

@@ -1,4 +1,7 @@
-/** WebSocketClient over the Unix socket of an execution client (`geth.ipc`). Both sides send JSON texts, each with a line end behind it. */
+/**
+ * The WebSocketClient implementation for an execution client's IPC socket (`geth.ipc`). Both sides send
+ * newline-delimited JSON.
+ */
 import { connect, type Socket } from 'node:net'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
@@ -6,7 +9,7 @@ import { createTextJoiner } from './text-joiner.ts'
 
 const LINE_END = 10
 
-/** Takes addresses `ipc:PATH`. */
+/** Creates a client for addresses of the form `ipc:PATH`. */
 export function createTextSocketClient(): WebSocketClient {
   return {
     async connect(url, { timeoutMs, messageBytesMax }) {
@@ -14,7 +17,10 @@ export function createTextSocketClient(): WebSocketClient {
       const { promise, resolve, reject } = Promise.withResolvers<void>()
       const socket = connect({ path })
       const failed = (cause: Error): void => reject(unreachable(path, cause))
-      const timer = setTimeout(() => socket.destroy(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs)
+      const timer = setTimeout(
+        () => socket.destroy(new Error(`no response within ${timeoutMs} ms`)),
+        timeoutMs,
+      )
       socket.once('connect', resolve)
       socket.once('error', failed)
       try {
@@ -28,7 +34,7 @@ export function createTextSocketClient(): WebSocketClient {
   }
 }
 
-/** Reading starts with the message handler. Until then the system keeps the bytes that arrive. */
+/** Reading starts when the message handler is set. Until then the OS buffers incoming bytes. */
 function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnection {
   let cause: unknown
   let lost = false
@@ -49,7 +55,7 @@ function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnect
       const take = lineReader(messageBytesMax, handler)
       socket.on('data', (bytes: Buffer) => {
         if (!take(bytes))
-          socket.destroy(new Fault('net/response-too-large', `a text over ${messageBytesMax} bytes`))
+          socket.destroy(new Fault('net/response-too-large', `message exceeds ${messageBytesMax} bytes`))
       })
     },
     onLost(handler) {
@@ -60,7 +66,10 @@ function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnect
   }
 }
 
-/** @returns takes the next piece; false where a line over the limit is no response to a call */
+/**
+ * Creates a function that consumes the next bytes. It returns false on an oversized line that is not the
+ * response to a call.
+ */
 function lineReader(bytesMax: number, onLine: (line: string) => void): (piece: Buffer) => boolean {
   const line = createTextJoiner(bytesMax, onLine)
   return (piece) => {
@@ -80,9 +89,9 @@ function unreachable(path: string, cause: NodeJS.ErrnoException): Fault {
 }
 
 const WHY: Readonly<Record<string, string>> = {
-  ENOENT: 'there is no such file. Start the client, and give the path that it logs ("IPC endpoint opened")',
+  ENOENT: 'no such file. Start the execution client and use the path that it logs ("IPC endpoint opened")',
   EACCES:
-    "this process may not open it. Start it as the client's user, because geth gives its socket mode 0600",
-  ECONNREFUSED: 'no process listens there. The client has ended, or it still starts',
-  ENOTSOCK: 'it is no socket',
+    "permission denied. Run this process as the execution client's user, because geth creates its socket with mode 0600",
+  ECONNREFUSED: 'no process is listening. The execution client has exited or is still starting',
+  ENOTSOCK: 'not a socket',
 }

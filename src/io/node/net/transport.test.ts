@@ -20,7 +20,7 @@ const filled = (length: number, seed: number): Uint8Array =>
   Uint8Array.from({ length }, (_, i) => (i * 7 + seed * 13) & 255)
 const MESSAGES = SIZES.map(filled)
 
-/** Listens, and gathers what comes on the first connection until there are so many messages. */
+/** Listens and collects `count` messages from the first connection. */
 async function receive(count: number, send: (address: string) => Promise<unknown>): Promise<Uint8Array[]> {
   const got: Uint8Array[] = []
   const all = Promise.withResolvers<void>()
@@ -40,7 +40,7 @@ async function receive(count: number, send: (address: string) => Promise<unknown
   }
 }
 
-test('messages of any size arrive whole and in order, however many are sent in one turn', async () => {
+test('messages of any size arrive complete and in order, however many are sent at once', async () => {
   const got = await receive(MESSAGES.length * 3, async (address) => {
     const connection = await createTransport().connect(address, { timeoutMs: 10_000 })
     connection.onMessage(() => {})
@@ -54,7 +54,7 @@ test('messages of any size arrive whole and in order, however many are sent in o
   assert.deepEqual(got, [...MESSAGES, ...MESSAGES, ...MESSAGES])
 })
 
-test('where the stream is cut into chunks does not matter, and what was received stays as it was', async () => {
+test('messages are reassembled from any fragmentation, and later reads do not overwrite them', async () => {
   const small = SIZES.filter((size) => size < 1_000).map(filled)
   const stream = Buffer.concat(
     small.flatMap((message) => {
@@ -77,7 +77,7 @@ test('where the stream is cut into chunks does not matter, and what was received
   }
 })
 
-test('what the system has not taken stays as it was while more is sent', async () => {
+test('queued bytes are not overwritten by later sends', async () => {
   const sent = Promise.withResolvers<void>()
   const messages = Array.from({ length: 400 }, (_, i) => filled(30_000, i))
   const send = (connection: Connection, next: number): void => {
@@ -108,7 +108,7 @@ test('what the system has not taken stays as it was while more is sent', async (
   await listener.close()
 })
 
-test('a message that announces more than there may be ends its connection', async () => {
+test('a length prefix over the limit closes the connection', async () => {
   await assert.rejects(
     receive(1, async (address) => {
       const [host, port] = address.split(':') as [string, string]
@@ -120,7 +120,7 @@ test('a message that announces more than there may be ends its connection', asyn
   )
 })
 
-test('a connection that is closed ends, also where the other end reads nothing', async (t) => {
+test('close ends a connection even if the peer reads nothing', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] })
   const accepted = Promise.withResolvers<Connection>()
   const listener = await createTransport().listen('127.0.0.1:0', accepted.resolve)

@@ -1,4 +1,7 @@
-/** Connections over TCP and Unix sockets. With a TLS identity those over TCP speak TLS (`secured.ts`). */
+/**
+ * The Transport implementation on TCP and Unix sockets. With a TLS identity, TCP connections use mutual TLS
+ * (`tls.ts`).
+ */
 import { lstatSync, unlinkSync } from 'node:fs'
 import net from 'node:net'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -7,12 +10,16 @@ import { accepted, createConnection, refuse } from './connection.ts'
 import { MessageStream } from './message-stream.ts'
 import { acceptSecured, callSecured, failedCall, takeHost, type TlsIdentity } from './secured.ts'
 
-/** A Unix socket that has not answered after this time counts as alive. */
+/** A Unix socket counts as alive if probing it takes longer than this. */
 const STALE_PROBE_MS = 500
-/** A machine that is reset sends nothing. Without TCP's keep-alive, a process that waits for it would wait for ever. */
+/** A machine that resets sends nothing. Without TCP keep-alive, its peers would wait for it forever. */
 const KEEP_ALIVE_MS = 5_000
 
-/** @param identity without it nothing is encrypted */
+/**
+ * Creates a transport on real sockets.
+ *
+ * @param identity enables TLS on TCP connections; without it nothing is encrypted
+ */
 export function createTransport(identity?: TlsIdentity): Transport {
   const identityAt = (address: string): TlsIdentity | undefined =>
     address.startsWith('unix:') ? undefined : identity
@@ -34,7 +41,7 @@ export function createTransport(identity?: TlsIdentity): Transport {
       return {
         address: listeningAt(server, address),
         async stopListening() {
-          server.close() // leaves the address at once, and removes the name of a Unix socket
+          server.close() // releases the address immediately and unlinks a Unix socket
         },
         async close() {
           const closed = Promise.withResolvers<void>()
@@ -50,7 +57,7 @@ export function createTransport(identity?: TlsIdentity): Transport {
       const stream = new MessageStream()
       const place = {
         ...endpoint(address),
-        // Node would make an array of 64 KB for each read.
+        // Otherwise Node would allocate 64 KB for each read.
         onread: {
           buffer: () => stream.room(),
           callback: (count: number) => refuse(stream.took(count), { stream, socket, peer: address }),
@@ -59,7 +66,10 @@ export function createTransport(identity?: TlsIdentity): Transport {
       const secured = own === undefined ? undefined : callSecured(place, own)
       const socket: net.Socket = secured ?? net.connect(place)
       socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS)
-      const timer = setTimeout(() => socket.destroy(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs)
+      const timer = setTimeout(
+        () => socket.destroy(new Error(`no response within ${timeoutMs} ms`)),
+        timeoutMs,
+      )
       let isReached = false
       socket.once('connect', () => (isReached = true))
       socket.once(secured === undefined ? 'connect' : 'secureConnect', () => resolve())
@@ -77,20 +87,27 @@ export function createTransport(identity?: TlsIdentity): Transport {
 }
 
 function unreachable(address: string, cause: unknown): Fault {
-  const message = `no process answers at ${address}: ${messageOf(cause)}`
+  const message = `cannot connect to ${address}: ${messageOf(cause)}`
   return new Fault('net/unreachable', message, { address }, { cause })
 }
 
 const PLACE = /^(?:\[([\da-f:.]+)\]|([^\s\p{Cc}[\]]+)):(\d{1,5})$/iu
 
-/** `[::1]:80` is an IPv6 address with its port, as in a URL. @throws Fault net/bad-address */
+/**
+ * Parses `HOST:PORT` or `unix:PATH` into Node's socket options. An IPv6 address is written in brackets, as in
+ * a URL: `[::1]:80`.
+ *
+ * @throws Fault net/bad-address
+ */
 export function endpoint(address: string): net.ListenOptions & net.NetConnectOpts {
   const path = /^unix:([^\p{Cc}]+)$/u.exec(address)?.[1]
   if (path !== undefined) return { path }
   const [, ipv6, name, port] = PLACE.exec(address) ?? []
   const host = ipv6 ?? name
   if (host !== undefined && Number(port) <= 65_535) return { host, port: Number(port) }
-  throw new Fault('net/bad-address', `"${address}" is no address: write HOST:PORT or unix:PATH`, { address })
+  throw new Fault('net/bad-address', `invalid address "${address}": expected HOST:PORT or unix:PATH`, {
+    address,
+  })
 }
 
 function listeningAt(server: net.Server, address: string): string {
@@ -100,7 +117,7 @@ function listeningAt(server: net.Server, address: string): string {
     : address
 }
 
-/** Removes the socket file of a dead process: a file at which no process answers. */
+/** Removes the socket file of a dead process, recognized by a refused connection. */
 async function removeStaleSocket(address: string): Promise<void> {
   if (!address.startsWith('unix:')) return
   const path = address.slice(5)
@@ -122,13 +139,13 @@ function explainListen(error: NodeJS.ErrnoException, address: string): Fault {
   if (error.code === 'EADDRINUSE')
     return new Fault(
       'net/port-in-use',
-      `${address} is taken: stop the process there or choose another address`,
+      `${address} is already in use: stop the process there or choose another address`,
       { address },
       { cause: error },
     )
   return new Fault(
     'net/refused',
-    `cannot listen at ${address}: ${error.message}`,
+    `cannot listen on ${address}: ${error.message}`,
     { address },
     { cause: error },
   )

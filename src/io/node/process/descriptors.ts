@@ -1,6 +1,7 @@
 /**
- * Makes room for connections before they come. Linux doubles a process's table of file descriptors when it is full.
- * With several threads it then waits for an RCU grace period, so `accept` stalled for 7 to 19 ms at each doubling.
+ * Pre-sizes the process's file descriptor table. Linux doubles the table when it is full, and in a
+ * multi-threaded process then waits for an RCU grace period. That stalled `accept` for 7 to 19 ms at each
+ * doubling.
  */
 import { openFilesMax } from './use.ts'
 
@@ -9,10 +10,13 @@ export interface DescriptorTable {
   reserveDescriptors(count: number): void
 }
 
-/** Above the default limit of connections. An entry takes eight bytes of the kernel's memory. */
+/** Above the default connection limit. An entry takes eight bytes of kernel memory. */
 const RESERVED_MAX = 32_768
 
-/** Stalls once, at the start. */
+/**
+ * Grows the descriptor table to 32,768 entries, or to the open-file limit, so that the stall happens once at
+ * startup.
+ */
 export function reserveDescriptors(table: DescriptorTable): void {
   table.reserveDescriptors(Math.min(RESERVED_MAX, openFilesMax()))
 }

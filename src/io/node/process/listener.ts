@@ -1,4 +1,7 @@
-/** Finds the process of this machine that listens at an address. Linux tells it to the same user and to root. */
+/**
+ * Finds the local process that listens on an address. Linux exposes this in /proc to the same user and to
+ * root.
+ */
 import { readdirSync, readlinkSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { text } from '#io/node/memory/cgroup.ts'
@@ -7,7 +10,11 @@ import { text } from '#io/node/memory/cgroup.ts'
 const TCP_LISTEN = '0A'
 const LOCAL = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/
 
-/** @param url ipc:PATH, or a ws or http URL; undefined where no process of this machine is found */
+/**
+ * Returns the PID of the local process that listens on `url`, or undefined if none is found.
+ *
+ * @param url `ipc:PATH`, or a WebSocket or HTTP URL
+ */
 export function listenerAt(url: string): number | undefined {
   const inodes = url.startsWith('ipc:') ? socketsAt(resolve(url.slice('ipc:'.length))) : portsAt(url)
   return inodes.size === 0 ? undefined : holderOf(inodes)
@@ -43,7 +50,7 @@ function holderOf(inodes: ReadonlySet<string>): number | undefined {
     .find((pid) => listed(`/proc/${pid}/fd`).some((fd) => names.includes(linkOf(`/proc/${pid}/fd/${fd}`))))
 }
 
-/** Empty where the process has ended, or is another user's. */
+/** Lists a directory. The result is empty if the process has exited or belongs to another user. */
 function listed(folder: string): readonly string[] {
   try {
     return readdirSync(folder)

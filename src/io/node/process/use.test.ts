@@ -8,9 +8,9 @@ import test from 'node:test'
 import { listenerAt } from './listener.ts'
 import { folderBytes, ownUse, useOf } from './use.ts'
 
-const onLinux = process.platform === 'linux' ? {} : { skip: 'only Linux tells it' }
+const onLinux = process.platform === 'linux' ? {} : { skip: 'requires Linux' }
 
-test('a process measures itself as another one measures it', onLinux, () => {
+test('ownUsage agrees with processUsage for the same process', onLinux, () => {
   const [own, seen] = [ownUse(), useOf(process.pid)]
   assert.ok(own.cpuSeconds > 0)
   assert.ok(seen !== undefined)
@@ -19,7 +19,7 @@ test('a process measures itself as another one measures it', onLinux, () => {
   assert.equal(useOf(2 ** 30), undefined)
 })
 
-test('the process that listens at a port or a socket is found', onLinux, async () => {
+test('findListenerPid finds the process behind a port or a socket', onLinux, async () => {
   const folder = mkdtempSync(join(tmpdir(), 'drover-listener-'))
   const path = join(folder, 'node.ipc')
   const [tcp, unix] = [createServer(), createServer()]
@@ -37,7 +37,7 @@ test('the process that listens at a port or a socket is found', onLinux, async (
   }
 })
 
-test('a folder takes what its files take', async () => {
+test('directoryBytes sums the disk usage of the files', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'drover-folder-'))
   try {
     writeFileSync(join(folder, 'store'), new Uint8Array(100_000).fill(1))

@@ -1,40 +1,40 @@
-/** What a process takes of this machine: processor time, memory, and bytes on the disk. */
+/** Measures the resource usage of a process: CPU time, memory and disk space. */
 import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { fields, text } from '#io/node/memory/cgroup.ts'
 
 export interface ProcessUse {
-  /** Of all its threads, since its start. */
+  /** CPU time of all threads since the process started. */
   readonly cpuSeconds: number
-  /** Without pages of files, which the system takes back when it needs them. */
+  /** Resident memory without file pages, which the OS can reclaim. */
   readonly memoryBytes: number
 }
 
-/** Linux tells processor time in ticks of 10 ms. */
+/** Linux reports CPU time in ticks of 10 ms. */
 const TICKS_PER_SECOND = 100
-/** In /proc/PID/stat behind the name of the program. */
+/** Field indexes in /proc/PID/stat, counted from after the program name. */
 const USER_TICKS = 11
 const SYSTEM_TICKS = 12
 
-/** Of this process, on every platform. */
+/** Returns the usage of this process. Works on every platform. */
 export function ownUse(): ProcessUse {
   const { user, system } = process.cpuUsage()
   const memoryBytes = memoryOf('self') ?? process.memoryUsage.rss()
   return { cpuSeconds: (user + system) / 1_000_000, memoryBytes }
 }
 
-/** Of another process; undefined where it has ended, or where the system does not tell. */
+/** Returns the usage of another process, or undefined if it has exited or the system has no /proc. */
 export function useOf(pid: number): ProcessUse | undefined {
   const told = text(`/proc/${pid}/stat`)
   const memoryBytes = memoryOf(pid)
   if (told === undefined || memoryBytes === undefined) return undefined
-  // The name may have spaces and parentheses of its own.
+  // The name may itself contain spaces and parentheses.
   const words = told.slice(told.lastIndexOf(')') + 2).split(' ')
   const ticks = Number(words[USER_TICKS]) + Number(words[SYSTEM_TICKS])
   return { cpuSeconds: ticks / TICKS_PER_SECOND, memoryBytes }
 }
 
-/** Files and sockets that this process may have open. Infinity where the system does not tell. */
+/** Returns this process's limit on open files and sockets, or Infinity if the system does not report it. */
 export function openFilesMax(): number {
   return Number(/^Max open files +(\d+)/m.exec(text('/proc/self/limits') ?? '')?.[1] ?? Infinity)
 }
@@ -45,7 +45,10 @@ function memoryOf(pid: number | 'self'): number | undefined {
   return bytes === 0 ? undefined : bytes
 }
 
-/** Bytes that the files of a folder take on the disk. Holes take none. A file that is removed meanwhile counts as none. */
+/**
+ * Returns the disk space that the files under a directory occupy. Holes in sparse files, and files that are
+ * removed meanwhile, count as zero.
+ */
 export async function folderBytes(folder: string): Promise<number> {
   const names = await readdir(folder, { recursive: true }).catch(() => [])
   let sum = 0

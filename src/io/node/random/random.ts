@@ -1,7 +1,8 @@
-/** Random numbers from the operating system. */
+/** The Random implementation on the operating system's random number generator. */
 import { randomBytes } from 'node:crypto'
 import type { Random } from '#io/random.ts'
 
+/** Creates a cryptographically secure Random. */
 export function createRandom(): Random {
   return {
     bytes: (length) => new Uint8Array(randomBytes(length)),

@@ -1,4 +1,4 @@
-/** Mailboxes between worker threads: structured clones over a message port. */
+/** The Mailbox implementation for worker threads: structured clones over a message port. */
 import type { Mailbox } from '#io/mailbox.ts'
 
 interface PortLike {
@@ -6,7 +6,7 @@ interface PortLike {
   on(event: 'message', handler: (message: unknown) => void): unknown
 }
 
-/** Wraps one end of a MessageChannel, a Worker seen from its parent, or the parent's port seen from a worker. */
+/** Wraps a message port as a Mailbox: one end of a MessageChannel, a Worker, or a worker's `parentPort`. */
 export function createMailbox<Out, In>(port: PortLike): Mailbox<Out, In> {
   return {
     post: (message, handedOver) => port.postMessage(message, handedOver),

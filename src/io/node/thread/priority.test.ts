@@ -6,7 +6,7 @@ import { lowerPriority, POOL, V8_HELPERS } from './priority.ts'
 
 const skip = process.platform !== 'linux' || getPriority() === 19
 
-test("Node's pool and V8's helpers, four threads each, give way, and the event loop does not", {
+test('lowerPriority renices the four libuv and four V8 helper threads, but not the event loop', {
   skip,
 }, async () => {
   const own = getPriority()

@@ -1,16 +1,20 @@
-/** Priorities of single threads. Linux keeps a nice value for each thread; other systems are left as they are. */
+/**
+ * Sets the scheduling priority of individual threads. Linux keeps a nice value per thread; on other systems
+ * nothing changes.
+ */
 import { readdir, readFile } from 'node:fs/promises'
 import { getPriority, setPriority } from 'node:os'
 
 const THREADS = '/proc/self/task'
-/** The name of the threads of Node's pool, which compress and use files. */
+/** Matches the threads of libuv's pool, which run compression and file I/O. */
 export const POOL = /^libuv-worker/
-/** The name of V8's helpers, which optimise code and collect garbage beside the program's threads. */
+/** Matches V8's helper threads, which optimise code and collect garbage in the background. */
 export const V8_HELPERS = /^V8Worker/
 
 /**
- * Lets these threads of the process give way to others when all cores are busy.
- * @param nice from 1 to 19; a thread whose value is higher already keeps it
+ * Lowers the priority of the threads whose name matches, so that they yield to others when all CPUs are busy.
+ *
+ * @param nice from 1 to 19; a thread with a higher value keeps it
  */
 export async function lowerPriority(names: RegExp, nice: number): Promise<void> {
   // This read also starts the pool.
@@ -19,7 +23,7 @@ export async function lowerPriority(names: RegExp, nice: number): Promise<void> 
       if (names.test(await readFile(`${THREADS}/${id}/comm`, 'utf8')))
         setPriority(Number(id), Math.max(nice, getPriority(Number(id))))
     } catch {
-      // The thread has ended, or a sandbox forbids the call. Only latency depends on it.
+      // The thread has exited, or a sandbox forbids the call. This only affects latency.
     }
   }
 }

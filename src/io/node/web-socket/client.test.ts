@@ -41,7 +41,7 @@ async function talk(send: string, options = limits, at = url): Promise<{ texts: 
   const connection = await client.connect(at, options)
   const { promise, resolve } = Promise.withResolvers<unknown>()
   const texts: string[] = []
-  await new Promise((later) => setTimeout(later, 20)) // what comes before the handler is set must not be lost
+  await new Promise((later) => setTimeout(later, 20)) // messages that arrive before the handler is set must not be lost
   connection.onLost(resolve)
   connection.onMessage((text) => {
     if (texts.push(text) === 1) connection.send(send)
@@ -50,15 +50,15 @@ async function talk(send: string, options = limits, at = url): Promise<{ texts: 
   return { texts, lost: await promise }
 }
 
-test('messages arrive in order, those sent before anybody listened too', async () => {
+test('the client delivers messages in order, including those that precede the handler', async () => {
   assert.deepEqual((await talk('hello')).texts, ['welcome', 'echo hello'])
 })
 
-test('the loss is told when the other side closes', async () => {
+test('the client reports the loss when the server closes', async () => {
   assert.match(String((await talk('go away')).lost), /closed the connection/)
 })
 
-test('messages of every length arrive whole, in however many frames they came', async () => {
+test('the client reassembles fragmented messages of any length', async () => {
   assert.equal((await talk('pieces')).texts[1], `one text, there? ${'é'.repeat(200)}`)
   for (const length of [0, 120, 121, 900]) {
     const text = 'x'.repeat(length)
@@ -94,11 +94,11 @@ test('connect times out if the handshake gets no response', async (t) => {
   await assert.rejects(client.connect(address, { ...limits, timeoutMs: 20 }), /no response within 20 ms/)
 })
 
-test('nobody there is unreachable', async () => {
+test('connect fails with net/unreachable if nothing listens', async () => {
   await assert.rejects(client.connect('ws://127.0.0.1:1', limits), { code: 'net/unreachable' })
 })
 
-test('a peer that says nothing gets pings, and is lost a minute after its last word', async (t) => {
+test('the client pings a silent peer and disconnects a minute after its last bytes', async (t) => {
   t.mock.timers.enable({ apis: ['setInterval'] })
   const mute = new WebSocketServer({ port: 0, host: '127.0.0.1', autoPong: false })
   t.after(() => mute.close())
@@ -118,5 +118,5 @@ test('a peer that says nothing gets pings, and is lost a minute after its last w
   await heard.promise
   await pinged(60_000)
   t.mock.timers.tick(15_000)
-  assert.match(String(await lost.promise), /not even a pong/)
+  assert.match(String(await lost.promise), /no data or pong/)
 })

@@ -10,7 +10,9 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import { withoutSecrets } from '#lib/shown-url.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
 
-/** Silence is counted in checks, so that a pause of this process is not taken for one of the peer. */
+/**
+ * Silence is counted in checks rather than time, so that a pause of this process is not blamed on the peer.
+ */
 const SILENT_CHECKS_MAX = 4
 /** Time without any data from the execution client, not even a pong, before reconnecting. */
 const IDLE_TIMEOUT_MS = 60_000

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { Intake } from './intake.ts'
 
-/** @param restsAfter numbers of the slices that cause a rest of a second */
+/** @param pausesAfter the indexes of the slices that trigger a pause of one second */
 function intakeOf(t: TestContext, restsAfter: readonly number[]) {
   t.mock.timers.enable({ apis: ['setTimeout'] })
   const given: number[] = []
@@ -27,7 +27,7 @@ function intakeOf(t: TestContext, restsAfter: readonly number[]) {
 
 const BYTES = Uint8Array.from({ length: 1_000 }, (_, i) => i % 251)
 
-test('after a rest the backlog comes one slice a millisecond, in order, and then the socket is read again', (t) => {
+test('after a pause ReadThrottle replays the backlog at one slice per millisecond, then resumes the socket', (t) => {
   const { intake, socket, given, bytesAfter } = intakeOf(t, [1])
   intake.take(BYTES.subarray(0, 900))
   intake.take(BYTES.subarray(900))
@@ -38,13 +38,13 @@ test('after a rest the backlog comes one slice a millisecond, in order, and then
   assert.deepEqual(given, [...BYTES])
 })
 
-test('a slice of the backlog can cause another whole rest', (t) => {
+test('a slice of the backlog can trigger another full pause', (t) => {
   const { intake, bytesAfter } = intakeOf(t, [1, 2])
   intake.take(BYTES)
   assert.deepEqual([1_000, 999, 1].map(bytesAfter), [512, 512, 768])
 })
 
-test('nothing is given after the connection has closed', (t) => {
+test('ReadThrottle delivers nothing after close', (t) => {
   const { intake, bytesAfter } = intakeOf(t, [1])
   intake.take(BYTES)
   intake.close()

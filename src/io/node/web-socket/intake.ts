@@ -1,14 +1,17 @@
 /**
- * Gives the bytes of a client to the framing in slices. One read may hold thousands of small frames, so a client that
- * floods must be stopped within a read. It then rests: nothing of it is read, and TCP makes it wait. After a rest its
- * backlog comes one short slice at a time. Otherwise it would spend all the units that it has saved up in one turn.
+ * Throttles the input of one WebSocket client by passing its bytes to the frame parser in slices.
+ *
+ * One read may hold thousands of small frames, so a flooding client must be stopped in the middle of a read.
+ * Its socket is then paused, and TCP backpressure makes it wait. After the pause its backlog is replayed one
+ * short slice at a time; otherwise it would spend all of its accumulated rate limit budget in one event loop
+ * turn.
  */
 import type { UpgradedSocket } from '#io/net/upgraded-socket.ts'
 
 /** Pings and pongs per WebSocket and second; above it, reading pauses for one to two seconds. */
 const CONTROL_FRAMES_MAX = 16
 const SECOND_MS = 1_000
-/** The slices double, so that a long message comes in few pieces. */
+/** Slices double in size, so that a long message is delivered in few pieces. */
 const SLICE_BYTES_FIRST = 256
 const BACKLOG_PAUSE_MS = 1
 
@@ -20,7 +23,10 @@ export class Intake {
   #controlFrames = 0
   #countedSinceMs = 0
 
-  /** @param give false where the framing has enough; it then calls `wanted` */
+  /**
+   * @param deliver returns false if the parser's buffer is full; the parser then calls `resume` when it needs
+   *   more
+   */
   constructor(socket: Pick<UpgradedSocket, 'pause' | 'resume'>, give: (bytes: Uint8Array) => boolean) {
     this.#socket = socket
     this.#give = give
@@ -37,7 +43,9 @@ export class Intake {
     if (this.#resting === undefined) this.#socket.resume()
   }
 
-  /** Counts a ping or a pong, which no limit of messages sees. */
+  /**
+   * Counts a ping or pong, which the message rate limits do not see, and pauses a client that sends too many.
+   */
   controlFrame(nowMs: number): void {
     if (nowMs - this.#countedSinceMs > SECOND_MS) [this.#controlFrames, this.#countedSinceMs] = [0, nowMs]
     if (++this.#controlFrames > CONTROL_FRAMES_MAX) this.rest(SECOND_MS * (1 + Math.random()))
@@ -61,7 +69,7 @@ export class Intake {
       return this.wanted()
     }
     if (bytes.length > SLICE_BYTES_FIRST) this.#waiting.unshift(bytes.subarray(SLICE_BYTES_FIRST))
-    // First, because the slice may cause a longer rest.
+    // Schedule the short pause first, because the slice may trigger a longer one.
     this.rest(BACKLOG_PAUSE_MS)
     this.#give(bytes.subarray(0, SLICE_BYTES_FIRST))
   }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { checkQuiet, type QuietClient } from './quiet-clients.ts'
 
-/** What happens to a client within 100 s, swept each second. */
+/** Returns the events of one client over 100 s, with a check every second. */
 function livesOf(unreadAt: (second: number) => number): string[] {
   const events: string[] = []
   let second = 0
@@ -16,14 +16,14 @@ function livesOf(unreadAt: (second: number) => number): string[] {
   return events
 }
 
-test('a quiet client is asked, and cut if it stays quiet', () => {
+test('checkIdle pings an idle client and disconnects it if it stays silent', () => {
   assert.deepEqual(
     livesOf(() => 5),
     ['ping after 30 s', 'cut after 60 s'],
   )
 })
 
-test('a client that takes a long answer is not quiet', () => {
+test('checkIdle treats a client that reads a large response as active', () => {
   assert.deepEqual(
     livesOf((second) => 1_000 - second),
     [],

@@ -7,17 +7,19 @@ export interface QuietClient {
   readonly ping: () => void
   readonly cut: () => void
   /**
-   * Bytes sent but not yet read. A decrease is a sign of life, because a ping may be queued behind a long
-   * answer.
+   * Returns the bytes sent but not yet read. A decrease counts as activity, because a ping may be queued
+   * behind a large response.
    */
   readonly unreadBytes: () => number
-  /** Or when it was asked. */
+  /** The time of the last activity, or of the last ping. */
   heardMs: number
   isAsked: boolean
   unreadBefore: number
 }
 
-/** For each client, every second or so. */
+/**
+ * Pings an idle client, or disconnects it if the previous ping got no reaction. Call it about once a second.
+ */
 export function checkQuiet(client: QuietClient, nowMs: number): void {
   const unread = client.unreadBytes()
   if (unread < client.unreadBefore) hear(client, nowMs)

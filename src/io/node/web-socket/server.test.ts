@@ -33,7 +33,7 @@ before(async () => {
 })
 after(() => listener.close({ graceMs: 0 }))
 
-test('a WebSocket client talks to a handler of our HTTP server', async () => {
+test('a WebSocket client exchanges messages with a handler of the HTTP server', async () => {
   const connection = await client.connect(`ws://127.0.0.1:${listener.port}`, limits)
   const lost = Promise.withResolvers<unknown>()
   connection.onLost(lost.resolve)
@@ -54,7 +54,7 @@ test('a WebSocket client talks to a handler of our HTTP server', async () => {
   assert.match(String(await lost.promise), /1013/)
 })
 
-test('a message over the limit costs its connection and no other', async () => {
+test('an oversized message closes only its own connection', async () => {
   const url = `ws://127.0.0.1:${listener.port}`
   const [greedy, other] = [await client.connect(url, limits), await client.connect(url, limits)]
   const lost = Promise.withResolvers<unknown>()
@@ -69,7 +69,7 @@ test('a message over the limit costs its connection and no other', async () => {
   other.close()
 })
 
-test('of the connections whose messages never end, the one that holds most is cut', async () => {
+test('the connection with the most incomplete message data is closed at the memory limit', async () => {
   const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 150_000 })
   const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
@@ -94,7 +94,7 @@ test('of the connections whose messages never end, the one that holds most is cu
   await own.close({ graceMs: 0 })
 })
 
-test('a message that comes in many small pieces counts with the memory of each piece', async (t) => {
+test('a fragmented message is charged the overhead of each fragment', async (t) => {
   const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 2_000 })
   const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, () => {}),
@@ -111,7 +111,7 @@ test('a message that comes in many small pieces counts with the memory of each p
   assert.ok(isCut)
 })
 
-test('pings between the parts of a message do not lower its count', async (t) => {
+test('pings between the fragments of a message do not reduce its charge', async (t) => {
   const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 4_000 })
   const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
@@ -125,7 +125,7 @@ test('pings between the parts of a message do not lower its count', async (t) =>
   assert.equal(await client.read().catch(() => undefined), undefined)
 })
 
-test('among several protocols that a client offers, a WebSocket is chosen', async () => {
+test('accept selects WebSocket among several offered protocols', async () => {
   const headers = {
     ...{ connection: 'keep-alive, Upgrade', upgrade: 'h2c, WebSocket', 'sec-websocket-protocol': 'a, b' },
     ...{ 'sec-websocket-version': '13', 'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==' },
@@ -137,7 +137,7 @@ test('among several protocols that a client offers, a WebSocket is chosen', asyn
   exchange.leave()
 })
 
-test('of pings that arrive together, the last one is answered', async () => {
+test('only the last of several simultaneous pings gets a pong', async () => {
   const exchange = await openExchange(listener.port, { headers: UPGRADE })
   for (const payloads of [[1, 2, 3], [4]]) {
     exchange.send(Uint8Array.from(payloads.flatMap((payload) => [0x89, 0x81, 0, 0, 0, 0, payload])))
@@ -146,7 +146,7 @@ test('of pings that arrive together, the last one is answered', async () => {
   exchange.leave()
 })
 
-test('a request that is none for a WebSocket hears what is spoken', async () => {
+test('accept rejects a non-WebSocket request and names the supported version', async () => {
   const statuses = await Promise.all(
     [{}, { connection: 'upgrade', upgrade: 'websocket', 'sec-websocket-version': '13' }].map(
       async (headers) => (await openExchange(listener.port, { headers })).status,
@@ -155,7 +155,7 @@ test('a request that is none for a WebSocket hears what is spoken', async () => 
   assert.deepEqual(statuses, [426, 400])
 })
 
-test('when the listener drains, a client is told that the server goes away', async () => {
+test('a draining listener closes clients with Going Away', async () => {
   const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     server.accept(request, (connection) => connection.onMessage(() => {})),
   )
@@ -167,12 +167,12 @@ test('when the listener drains, a client is told that the server goes away', asy
   assert.match(String(await lost.promise), /1001/)
 })
 
-test('an owner that is told of the drain closes the connection when it is ready', async () => {
+test('an owner with a drain handler closes the connection when it is ready', async () => {
   const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     server.accept(request, (connection) => {
       connection.onMessage(() => {})
       connection.onDraining(() => {
-        connection.send(['the last word'])
+        connection.send(['final message'])
         connection.close(1001, 'this server stops')
       })
     }),
@@ -184,16 +184,16 @@ test('an owner that is told of the drain closes the connection when it is ready'
   connection.onLost(lost.resolve)
   await own.close({ graceMs: 10_000 })
   assert.match(String(await lost.promise), /1001/)
-  assert.deepEqual(texts, ['the last word'])
+  assert.deepEqual(texts, ['final message'])
 })
 
-test('clients that fall quiet together are pinged one at a time, and are cut if they stay quiet', (t) => {
+test('clients that go idle together are pinged one at a time, and disconnected if they stay silent', (t) => {
   t.mock.timers.enable({ apis: ['setInterval', 'setTimeout'] })
   let nowMs = 0
   t.mock.method(performance, 'now', () => nowMs)
   const own = createWebSocketServer({ messageBytesMax: 1 })
   const seen: string[] = []
-  /** Each takes longer than a slice of the sweep. */
+  /** Records an event. Each call takes longer than one time slice of the sweep. */
   const see = (event: string): boolean => {
     seen.push(event)
     nowMs++
@@ -216,7 +216,7 @@ test('clients that fall quiet together are pinged one at a time, and are cut if 
     t.mock.timers.tick(ms)
     return seen.splice(0)
   }
-  t.mock.timers.tick(6) // a sweep begins each second
+  t.mock.timers.tick(6) // a sweep starts every second
   for (const event of ['ping', 'cut']) {
     nowMs += webSocketLimits.webSocketIdleTimeoutMs.value
     assert.deepEqual([994, 2, 2, 2].map(seenIn), [[event], [event], [event], []])

@@ -1,6 +1,7 @@
 /**
- * The server side of WebSockets (RFC 6455): an HTTP server of ours hands over the connection, and `ws` does the framing. Whole messages up
- * to a limit, no compression. Messages to clients are framed here, so that many clients can share their bytes.
+ * The WebSocket server (RFC 6455). The HTTP server hands over the upgraded connection, and `ws` parses
+ * incoming frames. Messages are buffered up to a limit and never compressed. Outgoing messages are framed
+ * here, so that many clients can share the same bytes.
  */
 import { createHash } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
@@ -24,16 +25,23 @@ const GOING_AWAY = 1001
 const SWEEP_MS = 1_000
 /** With this many WebSockets or more, they take up most of the heap. */
 const CROWD = 2_000
-/** Of an empty frame that a client sends. */
+/** The size of an empty client frame. */
 const FRAME_BYTES = 6
-/** The objects around a piece that `ws` keeps. They outweigh a message that comes byte by byte. */
+/**
+ * The overhead of the objects that `ws` keeps per piece. It dominates for a message that arrives byte by
+ * byte.
+ */
 const PIECE_BYTES = 256
 
+/**
+ * Creates a WebSocket server. It pings idle clients, and limits the total memory of incomplete messages by
+ * disconnecting the largest holder.
+ */
 export function createWebSocketServer(options: {
   readonly messageBytesMax: number
-  /** Without it, messages to many clients leave one by one. */
+  /** Without it, messages to many clients are written one by one. */
   readonly sender?: ManySender | undefined
-  /** Another limit than the named one, for tests. */
+  /** Overrides the default limit, for tests. */
   readonly unfinishedBytesMax?: number
 }): WebSocketServer {
   const { sender, unfinishedBytesMax = PARTIAL_MESSAGES_BYTES_MAX } = options
@@ -58,12 +66,12 @@ export function createWebSocketServer(options: {
     accept(head, onConnection) {
       const key = head.headers['sec-websocket-key']
       if (!offersUpgrade(head, 'websocket') || head.headers['sec-websocket-version'] !== '13')
-        return refusal(426, 'a WebSocket of version 13 is spoken here', {
+        return refusal(426, 'WebSocket version 13 is required', {
           upgrade: 'websocket',
           'sec-websocket-version': '13',
         })
       if (head.method !== 'GET' || key === undefined || !/^[+/0-9A-Za-z]{22}==$/.test(key))
-        return refusal(400, 'a WebSocket begins with GET and a key of 16 bytes')
+        return refusal(400, 'a WebSocket handshake requires GET and a 16-byte key')
       const accepted = createHash('sha1')
         .update(key + ACCEPT_SUFFIX)
         .digest('base64')
@@ -81,7 +89,7 @@ export function createWebSocketServer(options: {
     key: string,
     onConnection: (connection: ServedWebSocket) => void,
   ): SocketOwner {
-    /** Received, and part of no whole message or control frame. */
+    /** Received bytes that belong to no complete message or control frame yet. */
     let unframedBytes = 0
     const intake = new Intake(socket, (bytes) => {
       if (watched !== undefined) {
@@ -92,7 +100,8 @@ export function createWebSocketServer(options: {
       return stream.push(bytes)
     })
     const stream: Duplex = streamOver(socket, intake)
-    // All that `ws` reads of a request. It would refuse a list of protocols, or choose a subprotocol that the client does not hear of.
+    // Pass `ws` only the headers it needs. It would reject a list of protocols, or select a subprotocol that
+    // is never reported to the client.
     const headers = { upgrade: 'websocket', 'sec-websocket-key': key, 'sec-websocket-version': '13' }
     const request = { method: 'GET', headers } as unknown as IncomingMessage
     let leave = (): void => framed?.close(GOING_AWAY)
@@ -115,7 +124,7 @@ export function createWebSocketServer(options: {
         hold(one, -one.unfinishedBytes)
       }
       made.on('message', release)
-      // These may come in the middle of a message.
+      // Control frames may arrive in the middle of a message.
       const onControl = ({ length }: Buffer): void => {
         unframedBytes -= FRAME_BYTES + length
         if (unframedBytes > 0) hold(one, -FRAME_BYTES - length)
@@ -159,7 +168,7 @@ function answerPings(framed: WebSocket): void {
 
 interface Watched extends QuietClient {
   readonly framed: WebSocket
-  /** The memory of what was received since the last whole message. */
+  /** The memory used by data received since the last complete message. */
   unfinishedBytes: number
 }
 
@@ -188,7 +197,7 @@ function servedSocket(
     },
     unreadBytes,
     onMessage(handler) {
-      framed.on('message', (data) => handler(data as Buffer)) // `nodebuffer` is how `ws` gives them
+      framed.on('message', (data) => handler(data as Buffer)) // `ws` delivers a Buffer with its default `nodebuffer` type
     },
     onLost: (handler) => void framed.once('close', handler),
     onDraining,
@@ -196,7 +205,7 @@ function servedSocket(
   }
 }
 
-/** Of one unmasked frame of text (RFC 6455 §5.2). */
+/** Encodes the header of an unmasked text frame (RFC 6455 §5.2). */
 function frameHead(message: Parts): Uint8Array {
   const length = message.reduce(
     (sum, part) => sum + (typeof part === 'string' ? Buffer.byteLength(part) : part.length),
@@ -210,15 +219,15 @@ function frameHead(message: Parts): Uint8Array {
 }
 
 /**
- * Writes complete immediately. The HTTP server counts unread bytes, and closes a connection that has too
- * many.
+ * Adapts the socket to a Duplex for `ws`. Writes complete immediately: the HTTP server counts unread bytes,
+ * and closes a connection that has too many.
  */
 function streamOver(socket: UpgradedSocket, intake: Intake): Duplex {
   let begun = false
   return new Duplex({
     read: () => intake.wanted(),
     write(bytes: Uint8Array, _encoding, done) {
-      // First, `ws` writes the head of the answer. The client has it already.
+      // The first write of `ws` is the 101 response head, which the client has already received.
       if (begun) socket.write([bytes])
       begun = true
       done()

@@ -1,4 +1,6 @@
-/** Accounts, slots and codes as the client reports them, without a proof. */
+/**
+ * Fetches accounts, storage slots and code from the execution client with plain RPC calls, without proofs.
+ */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { jsonBigint, jsonBytes } from '#chain/codec/json-fields.ts'
 import type { StateKeys } from '#chain/proof/state-keys.ts'
@@ -13,8 +15,10 @@ const BALANCE_AT = 8
 const CODE_HASH_AT = 40
 
 /**
- * @param known accounts that need not be asked for again
- * @throws Fault master/client-garbled, and those of ExecutionClient.call
+ * Fetches the values of `keys` at a block.
+ *
+ * @param known accounts that need not be fetched again
+ * @throws Fault master/client-garbled, and the errors of ExecutionClient.call
  */
 export async function fetchTold(
   client: ExecutionClient,
@@ -54,7 +58,7 @@ function hasCode(account: Uint8Array | undefined): boolean {
   return account !== undefined && toHex(account, CODE_HASH_AT) !== EMPTY_CODE_HASH
 }
 
-/** Undefined for an empty account, which does not exist (EIP-161). */
+/** Encodes an account. Returns undefined for an empty account, which does not exist (EIP-161). */
 function accountOf(nonce: bigint, balance: bigint, code: Uint8Array): Uint8Array | undefined {
   if (nonce === 0n && balance === 0n && code.length === 0) return undefined
   const account = new Uint8Array(ACCOUNT_BYTES)

@@ -5,7 +5,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { toHex } from '#lib/bytes.ts'
 import { createKeptCodes } from './kept-codes.ts'
 
-test('codes are kept by their hashes, and those that were not used for longest are dropped', () => {
+test('CodeCache stores code by hash and evicts the least recently used', () => {
   const codes = [1, 2, 3, 4].map((n) => new Uint8Array(10).fill(n))
   const hashes = codes.map((code) => toHex(keccak256(code)))
   const kept = createKeptCodes(30)

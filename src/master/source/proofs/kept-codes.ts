@@ -1,5 +1,6 @@
 /**
- * Caches the code that recent blocks have run, so that each is fetched once. Evicts the least recently used.
+ * An LRU cache of the contract code that recent blocks ran, bounded in bytes, so that each contract is
+ * fetched only once.
  */
 import { LRUCache } from 'lru-cache'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -11,7 +12,7 @@ const BYTES_MAX = 64 * 1024 * 1024
 export interface KeptCodes {
   has(codeHash: Hex): boolean
   keep(codes: readonly Uint8Array[]): void
-  /** The cached codes among these hashes. */
+  /** Returns the cached code for these hashes and marks it as recently used. */
   of(codeHashes: readonly Hex[]): readonly Uint8Array[]
 }
 

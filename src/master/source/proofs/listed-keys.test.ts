@@ -15,7 +15,7 @@ const slot = (n: number): Hex => `0x${n.toString(16).padStart(64, '0')}`
 const KEYS = new KeySet()
 KEYS.want(WHO, [slot(7), slot(0)])
 
-/** An account of which slot 7 has changed, and slot 0 was read. */
+/** An access list with one account, whose slot 7 was written and slot 0 was read. */
 const RLP = encodeRlp([
   [
     fromHex(WHO),
@@ -42,10 +42,10 @@ function keysFrom(answers: Record<string, unknown>, of: Header = header(RLP)) {
     method in answers
       ? { result: answers[method] }
       : { error: { code: -32601, message: `the method ${method} does not exist` } }
-  return fetchListedKeys({ client: { ask } as unknown as ExecutionClient, engine: { ask } }, of)
+  return fetchListedKeys({ client: { request: ask } as unknown as ExecutionClient, engine: { ask } }, of)
 }
 
-test('the keys of a block come from its access list, by either method', async () => {
+test("fetchAccessListKeys reads a block's keys through either the eth or the Engine API method", async () => {
   const bodies = { engine_getPayloadBodiesByHashV2: [{ blockAccessList: toHex(RLP) }] }
   assert.deepEqual(await keysFrom({ eth_getBlockAccessList: JSON_LIST }), KEYS)
   assert.deepEqual(await keysFrom(bodies), KEYS)
@@ -57,7 +57,7 @@ test('the keys of a block come from its access list, by either method', async ()
   )
 })
 
-test('a list that a client does not have, or that is none, is left out', async () => {
+test('fetchAccessListKeys returns undefined for a missing or malformed list', async () => {
   assert.equal(await keysFrom({}), undefined)
   for (const eth_getBlockAccessList of [null, [{ address: '0x11' }], 'x'])
     assert.equal(await keysFrom({ eth_getBlockAccessList }), undefined)

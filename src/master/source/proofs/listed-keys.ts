@@ -1,7 +1,7 @@
 /**
- * Keys that a block reads, from its access list (EIP-7928). From Amsterdam on a client gives the list by
- * `eth_getBlockAccessList`. geth 1.17.8 has it on its authenticated port alone. Nothing is proven here: the executor
- * makes the list anew, and compares its hash with the header.
+ * Fetches the keys that a block reads from its block access list (EIP-7928). Since Amsterdam, clients serve
+ * the list with `eth_getBlockAccessList`; geth 1.17.8 serves it only through the Engine API. The list need
+ * not be trusted: the executor rebuilds it and compares its hash with the header.
  */
 import { jsonBigint, jsonBytes, jsonFixed, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
 import { decodeRlp } from '#chain/codec/rlp.ts'
@@ -16,13 +16,15 @@ import type { EngineClient } from '#master/client/engine-client.ts'
 
 export interface ListingClient {
   readonly client: ExecutionClient
-  /** Its authenticated port, if the master may use it. */
+  /** The client's Engine API, if the master may use it. */
   readonly engine?: EngineClient | undefined
 }
 
 /**
- * Undefined for a block before Amsterdam, and if the client does not give its list.
- * @throws those of ExecutionClient.ask and EngineClient.ask
+ * Returns the keys in a block's access list, or undefined before Amsterdam or if the client does not serve
+ * the list.
+ *
+ * @throws the errors of ExecutionClient.request and EngineClient.request
  */
 export async function fetchListedKeys(
   { client, engine }: ListingClient,
@@ -40,7 +42,7 @@ export async function fetchListedKeys(
   })
 }
 
-/** An unreadable list is ignored, because a list only saves time. */
+/** Ignores a malformed list, because the list is only an optimisation. */
 function decoded(decode: () => KeySet | undefined): KeySet | undefined {
   try {
     return decode()
@@ -65,7 +67,10 @@ function keysInJson(list: unknown): KeySet {
   return keys
 }
 
-/** Each entry is address, storage changes, storage reads, and what else has changed. */
+/**
+ * Decodes an RLP access list. Each entry has an address, storage changes, storage reads and then the other
+ * changes.
+ */
 function keysInRlp(list: Uint8Array): KeySet {
   const keys = new KeySet()
   for (const entry of rlpList(decodeRlp(list), 'an access list')) {

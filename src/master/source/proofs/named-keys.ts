@@ -1,15 +1,18 @@
-/** Keys that a block is sure to read: those that it names, and those of the protocol's system calls. */
+/**
+ * Predicts the state keys that a block reads without executing it: the addresses and slots that appear in the
+ * block, and those of the protocol's system calls.
+ */
 import type { Block } from '#chain/block/frame.ts'
 import { jsonFixed, jsonHash, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
 import { KeySet } from '#chain/proof/state-keys.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 
-/** EIP-4788 and EIP-2935: each block writes into the next place of a ring. */
+/** EIP-4788 and EIP-2935: each block writes to the next slot of a ring buffer. */
 export const BEACON_ROOTS = '0x000f3df6d732807ef1319fb7b8bb8522d0beac02'
 const BLOCK_HASHES = '0x0000f90827f1c53a10cb7a02335b175320002935'
 const RING_SLOTS = 8_191
-/** EIP-7002, EIP-7251 and EIP-8282: queues of requests, which begin with four counters. */
+/** EIP-7002, EIP-7251 and EIP-8282: request queues, whose first four slots are counters. */
 const QUEUES = [
   '0x00000961ef480eb55e80d19ad83579a64c007002',
   '0x0000bbddc7ce488642fb579f8b00f3a590007251',
@@ -18,6 +21,7 @@ const QUEUES = [
 ] as const
 const COUNTERS = [0, 1, 2, 3]
 
+/** Returns the keys that appear in a block or that its system calls access. */
 export function namedKeys({ header, transactions, senders, withdrawals = [] }: Block): KeySet {
   const keys = new KeySet()
   keys.want(toHex(header.beneficiary))
@@ -38,7 +42,9 @@ export function namedKeys({ header, transactions, senders, withdrawals = [] }: B
   return keys
 }
 
-/** Parameters of eth_createAccessList for each transaction that may run code, on the state before the block. */
+/**
+ * Returns `eth_createAccessList` parameters for each transaction that may run code, against the parent state.
+ */
 export function accessListCalls({ header, transactions, senders }: Block): (readonly unknown[])[] {
   return transactions.flatMap(({ to, data, value, gasLimit }, i) => {
     if (to !== undefined && data.length === 0) return []
@@ -51,7 +57,10 @@ export function accessListCalls({ header, transactions, senders }: Block): (read
   })
 }
 
-/** Adds the keys of an answer to such a call. Invalid entries are skipped, because a list only saves time. */
+/**
+ * Adds the keys from an `eth_createAccessList` result. A malformed result is ignored, because the list is
+ * only an optimisation.
+ */
 export function addListed(keys: KeySet, answer: unknown): void {
   if (answer === undefined) return
   try {

@@ -1,9 +1,11 @@
 /**
- * Fetches the state that blocks read as proofs of single keys. It uses only standard methods, so a client on
- * default flags is enough. The first proofs cover the block's access list. Without one, they cover the keys
- * that the block names and that each transaction reads when run alone. The executor then reports any other
- * keys that it needs, usually none. A client can only fail here, not lie: a wrong node has another hash and
- * is never found.
+ * State strategy that fetches the state that a block reads as Merkle proofs (`eth_getProof`). It uses only
+ * standard methods, so a client with default flags is enough.
+ *
+ * The first proofs cover the block access list. Without one, they cover the keys that appear in the block and
+ * those that each transaction reads when run alone. The executor then reports any keys that are still
+ * missing, usually none. The client can fail but cannot lie: a forged trie node has a different hash and is
+ * never looked up.
  */
 import type { Block } from '#chain/block/frame.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
@@ -28,13 +30,17 @@ const ACCESS_LISTS_TIMEOUT_MS = 1_000
 const ZERO_HASH = `0x${'00'.repeat(32)}`
 
 export interface ProofParts extends Omit<RoundParts, 'executor'> {
-  /** For access lists, which some transactions never get. */
+  /** For `eth_createAccessList`, which never completes for some transactions. */
   readonly brief: BriefCalls
-  /** The client's authenticated port, for access lists of blocks. */
+  /** The client's Engine API, for block access lists. */
   readonly engine?: EngineClient | undefined
 }
 
-/** @param source `bal` if the client gives access lists of its newest blocks */
+/**
+ * Creates the proofs strategy.
+ *
+ * @param source `bal` if the client serves access lists for its newest blocks
+ */
 export function proofsWay(
   client: ExecutionClient,
   source: 'bal' | 'proofs',
@@ -66,7 +72,7 @@ export function proofsWay(
   }
 }
 
-/** What a block without an access list seems to read. */
+/** Estimates the keys that a block without an access list reads. */
 async function keysOf(block: Block, brief: BriefCalls): Promise<KeySet> {
   const keys = namedKeys(block)
   for (const list of await brief.ask('eth_createAccessList', accessListCalls(block), ACCESS_LISTS_TIMEOUT_MS))
@@ -74,7 +80,11 @@ async function keysOf(block: Block, brief: BriefCalls): Promise<KeySet> {
   return keys
 }
 
-/** Adds what is missing. @throws those of ExecutionClient.call */
+/**
+ * Fetches the missing proofs, code and headers, and adds them to `known`.
+ *
+ * @throws the errors of ExecutionClient.call
+ */
 async function more(
   known: Proofs,
   missing: MissingState,
@@ -104,8 +114,8 @@ async function more(
 }
 
 /**
- * The headers that link the hash of block `oldest` to the parent of block `number`, whose own header is
- * known.
+ * Fetches the headers that link the hash of block `oldest` to the parent of block `number`. The parent's
+ * header is already known.
  */
 async function fetchHeaders(
   client: ExecutionClient,

@@ -21,7 +21,7 @@ const WHOLE: Prestate = [{ key: new Uint8Array(20), value: new Uint8Array(0) }]
 const COPYING: Prestate = []
 const chain = createChainBuilder()
 const [first, second] = [{ block: chain.next().block }, { block: chain.next().block }]
-/** Messages travel by themselves, whatever the time of the members is. */
+/** Delivers messages immediately, regardless of the members' virtual time. */
 const NETWORK = {
   ...createVirtualClock(),
   after: (_: number, fire: () => void) => (setImmediate(fire), { cancel() {} }),
@@ -49,15 +49,15 @@ async function beside(...replicas: readonly (Prestate | 'away')[]) {
   return { ...parts, ask: askingReplicas(options, parts, new AbortController().signal) as AskReplicas }
 }
 
-test('one replica with the whole state is enough to fill a gap', async () => {
+test('one replica with the full state is enough to fill a gap', async () => {
   assert.equal((await (await beside('away', COPYING, WHOLE)).ask(first, 0))?.accounts.size, 1)
 })
 
-test('a master does not wait for replicas that still copy: their client has forgotten that state too', async () => {
+test('a master does not wait for replicas in state sync, whose client has pruned that state too', async () => {
   assert.equal(await (await beside(COPYING, COPYING)).ask(first, 0), undefined)
 })
 
-test('each block waits a limited time for a replica that is away', async () => {
+test('each block waits a limited time for an unreachable replica', async () => {
   const { ask, clock } = await beside(COPYING, 'away')
   await assert.rejects(ask(first, 0), { code: 'master/no-replica' })
   await clock.advance(WAIT_MS)
@@ -65,7 +65,7 @@ test('each block waits a limited time for a replica that is away', async () => {
   await assert.rejects(ask(second, 0), { code: 'master/no-replica' })
 })
 
-test('a block of a gap is executed for its signers, whatever senders the client claims', async () => {
+test('withReplicaFallback recovers the senders from signatures instead of trusting the client', async () => {
   const signer = privateKeyToAccount(`0x${'11'.repeat(32)}`)
   const signed = decodeTransaction(fromHex(await signer.signTransaction({ chainId: 1, type: 'eip1559' })))
   const block = { ...first.block, transactions: [signed], senders: [new Uint8Array(20)] }
@@ -73,15 +73,20 @@ test('a block of a gap is executed for its signers, whatever senders the client 
     { source: 'witness', fetch: assert.fail, execute: async () => 'gap' },
     { client: undefined as never, askReplicas: (await beside(WHOLE)).ask, revision: () => 0, log: silent },
   )
-  const echo = { ask: async (_: string, asked: object) => asked } as never
+  const echo = { request: async (_: string, asked: object) => asked } as never
   assert.partialDeepStrictEqual(await way.execute({ block }, echo), {
     block: { senders: [fromHex(signer.address)] },
   })
 })
 
-test('a master asks the replicas of the overlay only without --state-from', async () => {
+test('a master discovers replicas through gossip only without --state-from', async () => {
   const parts = await beside(COPYING, WHOLE)
-  const options = { id: 'm1', secret: undefined, stateWaitMs: WAIT_MS, findGivers: async () => ['unix:r1'] }
+  const options = {
+    id: 'm1',
+    secret: undefined,
+    stateWaitMs: WAIT_MS,
+    findStateServers: async () => ['unix:r1'],
+  }
   const ask = (...stateFrom: string[]) =>
     askingReplicas({ ...options, stateFrom }, parts, new AbortController().signal)?.(first, 0)
   assert.equal((await ask())?.accounts.size, 1)

@@ -1,7 +1,8 @@
 /**
- * Fills a gap: blocks whose state the client has forgotten are executed on the whole state of a replica. A replica has
- * no trie, so their frames have the level `receipts`. Without this the feed would skip the gap, and every replica
- * would lose its copy. So a master waits some time for a replica that is away.
+ * Fills a gap from a replica: blocks whose parent state the execution client has pruned are executed on a
+ * replica's full state. A replica has no trie, so these frames have the level `receipts`. Otherwise the feed
+ * would skip the gap and every replica would lose its synced state, so a master waits some time for an
+ * unreachable replica.
  */
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import type { Block } from '#chain/block/frame.ts'
@@ -22,23 +23,26 @@ import { askingState } from '#link/codec/state-sync.ts'
 import type { Way } from '#master/source/source.ts'
 
 /**
- * What a block reads. Undefined if no replica has the whole state.
- * @throws Fault master/no-replica while one may still come
+ * Fetches the state that a block reads from a replica. Resolves with undefined if no replica has the full
+ * state.
+ *
+ * @throws Fault master/no-replica while an unreachable replica may still come back
  */
 export type AskReplicas = (asked: ToExecute, revision: number) => Promise<Told | undefined>
 
 export interface GapParts {
   readonly client: ExecutionClient
   readonly askReplicas: AskReplicas
-  /** Of the feed, as this master has read it. */
+  /** Returns the feed's revision, as far as this master has read it. */
   readonly revision: () => number
   readonly log: Logger
 }
 
+/** Wraps a state strategy so that it falls back to a replica's state at a gap. */
 export function fillingGaps(way: Way, { client, askReplicas, revision, log }: GapParts): Way {
   const gap = logTrouble(log, {
-    says: "the client has forgotten the state of the next blocks: they are executed on a replica's",
-    over: "blocks are executed on the client's state again",
+    says: "execution client has pruned the state for the next blocks; executing them on a replica's state",
+    over: "executing blocks on execution client's state again",
   })
   return {
     source: way.source,
@@ -62,13 +66,18 @@ export function fillingGaps(way: Way, { client, askReplicas, revision, log }: Ga
       if (!('missing' in outcome)) return outcome
       throw new Fault(
         'master/no-replica',
-        'a replica gave too little state for a block: are the releases the same?',
+        'a replica returned incomplete state for a block: check that it runs the same release as this master',
       )
     },
   }
 }
 
-/** No state root proves the senders that the client claims. @throws Fault master/client-garbled */
+/**
+ * Recovers the senders from the signatures, because no state root will verify the ones that the client
+ * reports.
+ *
+ * @throws Fault master/client-garbled
+ */
 function withSigners(block: Block): Block {
   const senders = block.transactions.flatMap((transaction) => recoverSender(transaction) ?? [])
   if (senders.length === block.transactions.length) return { ...block, senders }
@@ -82,12 +91,15 @@ export interface ReplicasOptions {
   readonly id: string
   readonly secret: string | undefined
   readonly stateFrom: readonly string[]
-  /** Link addresses from the overlay, for an empty `stateFrom`. */
+  /** Discovers the link addresses of replicas through gossip. Used if `stateFrom` is empty. */
   readonly findGivers?: (() => Promise<readonly string[]>) | undefined
   readonly stateWaitMs: number
 }
 
-/** Undefined if there is no source of addresses. The signal ends requests under way. */
+/**
+ * Creates a function that fetches a block's prestate from the first replica that has it. Returns undefined if
+ * there is no source of replica addresses. Aborting the signal cancels requests in flight.
+ */
 export function askingReplicas(
   { id: name, secret, stateFrom, findGivers, stateWaitMs }: ReplicasOptions,
   parts: { readonly transport: Transport; readonly clock: Clock; readonly random: Random },
@@ -95,7 +107,7 @@ export function askingReplicas(
 ): AskReplicas | undefined {
   const find = stateFrom.length > 0 ? async () => stateFrom : findGivers
   if (find === undefined) return undefined
-  /** The replica that answered last is asked first, because it knows the preceding blocks. */
+  /** The replica that responded last is tried first, because it has the preceding blocks. */
   let last: string | undefined
   let waiting: { readonly number: number; readonly untilMs: number } | undefined
   return async ({ block, chainConfig = '' }, revision) => {
@@ -129,7 +141,7 @@ export function askingReplicas(
     if (reasons.length === 0 || parts.clock.nowMs() >= waiting.untilMs) return undefined
     throw new Fault(
       'master/no-replica',
-      `block ${number} waits for the state of a replica (--state-timeout): ${reasons.join('; ')}`,
+      `block ${number} is waiting for state from a replica (--state-timeout): ${reasons.join('; ')}`,
     )
   }
 }

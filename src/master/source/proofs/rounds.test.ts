@@ -7,7 +7,7 @@ import { inRounds } from './rounds.ts'
 
 const PROVEN = { frame: 'proven' }
 
-/** A block that lacks one of these slots in each round. */
+/** Executes a block that misses one of these slots in each round. */
 function lacking(slots: number[]) {
   const ask = async () => {
     const slot = slots.shift()
@@ -16,14 +16,14 @@ function lacking(slots: number[]) {
     keys.want('0x01', [`0x${slot}`])
     return { missing: { keys, codes: [], removed: new KeySet() } }
   }
-  const parts = { executor: { ask } as never, clock: createVirtualClock(), log: silent }
+  const parts = { executor: { request: ask } as never, clock: createVirtualClock(), log: silent }
   return inRounds({ block: { header: { number: 1 } } } as never, parts, async (asked) => asked)
 }
 
-test('a block that walks a linked list of a hundred slots is proven', async () => {
+test('executeInRounds completes a block that follows a linked list of 100 slots', async () => {
   assert.equal(await lacking(Array.from({ length: 100 }, (_, slot) => slot)), PROVEN)
 })
 
-test('a client that never gives a slot is not asked for ever', async () => {
+test('executeInRounds gives up if the client never returns a slot', async () => {
   await assert.rejects(lacking(Array(100).fill(7)), { code: 'master/client-timeout' })
 })

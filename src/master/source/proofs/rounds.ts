@@ -1,6 +1,7 @@
 /**
- * Lets the executor run a block again and again, each time with the state that it lacked before. A key that depends on
- * another key's value takes a round of its own. So only rounds without progress are counted, and time limits the others.
+ * Executes a block repeatedly, each round with the state that was missing in the previous one. A key that
+ * depends on another key's value needs its own round, so only rounds without progress are limited by count.
+ * The others are limited by a timeout.
  */
 import type { MissingState } from '#evm/stateless/guessed-state.ts'
 import { Fault } from '#lib/fault.ts'
@@ -19,7 +20,11 @@ export interface RoundParts {
   readonly log: Logger
 }
 
-/** @throws Fault master/client-timeout, and what `more` throws */
+/**
+ * Executes a block, calling `fetchMissing` between rounds until no state is missing.
+ *
+ * @throws Fault master/client-timeout, and the errors of `fetchMissing`
+ */
 export async function inRounds(
   fetched: ToExecute,
   { executor, clock, log }: RoundParts,
@@ -32,7 +37,7 @@ export async function inRounds(
   for (let round = 1, vain = 0; vain < PROOF_RETRIES_MAX && clock.nowMs() < endMs; round++) {
     const outcome = await executor.ask('execute', asked)
     if (!('missing' in outcome)) {
-      log.debug('a block has all its state', { block: number, rounds: round })
+      log.debug('fetched all state for block', { block: number, rounds: round })
       return outcome
     }
     const lacks = textOf(outcome.missing)

@@ -1,7 +1,7 @@
 /**
- * The state that blocks read, as a development client reports it. Such a client changes its state without a
- * block, and a fork of another chain has no state root. So there is nothing to prove it by, and its frames
- * have the level `receipts`.
+ * State strategy for dev nodes: fetches the state that a block reads without proofs. A dev node can change
+ * its state without a block, and one that forks another chain has no state root, so there is nothing to
+ * verify against. These frames have the level `receipts`.
  */
 import { fetchBlock, fetchRef } from '#master/client/fetch.ts'
 import { fetchTold } from './fetch-told.ts'
@@ -16,7 +16,10 @@ import type { Way } from '#master/source/source.ts'
 import { BEACON_ROOTS, namedKeys } from './named-keys.ts'
 import { inRounds, type RoundParts } from './rounds.ts'
 
-/** These clients never make the system call of EIP-4788. Without the contract, the call does nothing here either. */
+/**
+ * Dev nodes never make the EIP-4788 system call. Marking the contract as absent makes that call a no-op here
+ * too.
+ */
 const NOTHING: Told = {
   accounts: new Map([[BEACON_ROOTS, undefined]]),
   slots: new Map(),
@@ -45,8 +48,8 @@ export function wordWay(client: ExecutionClient, parts: Omit<RoundParts, 'execut
 }
 
 /**
- * An anvil that continues another chain asks a distant node for state, and blocks a thread for that. Several such calls at once stop it for ever
- * on a small machine.
+ * Serializes calls. An anvil that forks another chain blocks a thread while it fetches remote state, and
+ * several concurrent calls deadlock it on a small machine.
  */
 function oneByOne(client: ExecutionClient): ExecutionClient {
   let last: Promise<unknown> = Promise.resolve()

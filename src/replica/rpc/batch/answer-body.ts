@@ -1,7 +1,9 @@
 /**
- * Answers one body in one view: a snapshot is bound at a head, and every call reads from it (P8). A long body
- * yields between its calls, and rebinds at the same head before its snapshot gets too old. If the store has
- * left that head by then, the run reports it.
+ * Executes a JSON-RPC batch, or a single call, at one head: every call reads the same block (P8 in
+ * docs/promises.md).
+ *
+ * A long batch yields between calls, and replaces its store snapshot with a fresh one at the same head before
+ * it gets too old. If the store can no longer serve that head, the outcome is `notHeld`.
  */
 import { assert } from '#lib/assert.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
@@ -42,13 +44,13 @@ import { streamPages } from '#replica/rpc/compute/streamed-pages.ts'
 import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
 import type { SharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
 
-/** A body yields to other work after this time. */
+/** A batch yields to the event loop after this time slice. */
 const SLICE_MS_MAX = 20
 /** Response length that a body may produce before it needs a permit for long-running bodies. */
 const FIRST_SLICE_LENGTH_MAX = 256 * 1024
-/** Time limit of a whole body, as a multiple of one call's limit. Remaining calls are refused. */
+/** Time limit of a whole batch, as a multiple of the limit per call. The remaining calls are rejected. */
 const BODY_TIME_FACTOR = replicaRpcLimits.batchTimeoutFactor.value
-/** Total length of a batch's answers, as in geth. Remaining calls are refused. */
+/** Size limit of a batch response, as in geth. The remaining calls are rejected. */
 const RESPONSE_LENGTH_MAX = replicaRpcLimits.responseCharactersMax.value
 
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
@@ -57,54 +59,55 @@ const HEAVY_WAIT_MS_MAX = replicaRpcLimits.computeQueueTimeoutMs.value
 export const INLINE_CALL_MS_MAX = 3
 /** Longest single pause that is treated as preemption and not charged to the call. */
 export const PAUSE_MS_MAX = 20
-const TOO_MANY = 'too many heavy calls wait, try again'
+const TOO_MANY = 'too many heavy calls are queued, try again'
 const FAILED: RpcError = { code: CODE.internal, message: 'internal error' }
 
 export interface BodyParts {
   readonly store: Store
   readonly board: Board
   readonly config: ChainConfig
-  /** See AnswerContext. */
+  /** See `RpcContext`. */
   readonly missed?: AnswerContext['missed']
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
   readonly served: (snapshot: Snapshot) => HeadContext
-  /** Takes calls that exceed their time in this thread. Without it they run to completion here. */
+  /** Offloads calls that exceed their time on this thread. If absent, they run to completion here. */
   readonly aside?: Aside | undefined
   /** Overrides the handlers of the method table. */
   readonly methods?: Methods
-  /** True while memory is short. Bodies that need more than one turn do not continue then. */
+  /** True under memory pressure. Batches that need more than one time slice are then rejected. */
   readonly isShort?: () => boolean
 }
 
 /**
- * The request of a body. The signal is costly to create, so it is read only if the body outlasts one turn.
+ * Per-request options. The abort signal is expensive to create, so it is read only if the batch outlasts one
+ * time slice.
  */
 export interface RequestContext {
-  /** From a gateway: answer in the view of exactly this head. */
+  /** Set by a gateway: serve the request at exactly this head. */
   readonly head?: HeadContext
-  /** X-Min-Block: at this number or above. */
+  /** From the X-Min-Block header: serve the request at this block number or above. */
   readonly minBlock?: number
   readonly client?: ClientKey
   readonly signal: AbortSignal
   /**
-   * Takes over the lane slot of an answered long body, and frees it once the answer is sent. Otherwise
-   * answers that are produced faster than they are read would pile up. By default the slot is freed when the
-   * answer is ready.
+   * Takes over the limiter permit of a completed long batch, and releases it once the response is sent. This
+   * is backpressure: without it, responses that are produced faster than they are read would pile up. By
+   * default the permit is released as soon as the response is ready.
    */
   readonly keepPlace?: (leave: () => void) => void
 }
 
 export type InView =
   | { readonly kind: 'answered'; readonly answer: Answer }
-  /** This block is announced, or requested as the minimum, but is not served yet. */
+  /** This block was announced, or requested as the minimum, but is not served yet. */
   | { readonly kind: 'tooLow'; readonly number: number }
-  /** The head is not on this store's chain, or not any more. */
+  /** The head is not, or no longer, on this store's canonical chain. */
   | { readonly kind: 'notHeld' }
-  /** The store is in the middle of a switch that is larger than one transaction. */
+  /** The store is in the middle of a reorg that spans several database transactions. */
   | { readonly kind: 'switching' }
-  /** The body needs more than one turn, and either the lane is full or memory is short. */
+  /** The batch needs more than one time slice, and either the limiter is full or memory is low. */
   | { readonly kind: 'busy' }
 
 export type Calls = Extract<Body, { kind: 'calls' }>
@@ -119,7 +122,7 @@ export interface RunParts extends BodyParts {
   readonly lane: Lane
 }
 
-/** The run of one body, and what its calls see of it. */
+/** The execution state of one batch. It is also the context that its method handlers receive. */
 export class Run implements AnswerContext {
   snapshot: Snapshot
   readonly head: HeadContext
@@ -134,7 +137,7 @@ export class Run implements AnswerContext {
   readonly #items: AnswerItem[] = []
   /** Functions that release the bytes borrowed for the items. */
   #lent: (() => void)[] = []
-  /** Calls that are to run aside, and the places of their answers. */
+  /** Calls to offload, each with the index of its response. */
   readonly #heavy: { readonly at: number; readonly call: Call }[] = []
   #length = 0
   #turnEndsLength = FIRST_SLICE_LENGTH_MAX
@@ -187,8 +190,8 @@ export class Run implements AnswerContext {
   readonly pace = (): void => {
     const nowMs = this.#parts.clock.nowMs()
     if (nowMs > this.#callEndsMs) throw new TimeOver()
-    // The longest step does not count: the thread may have been preempted. Otherwise light calls would run twice,
-    // just when the processors are busy.
+    // Discount the longest step, since the thread may have been preempted. Otherwise light calls would be
+    // offloaded and run twice just when the CPUs are busy.
     this.#longestStepMs = Math.max(this.#longestStepMs, Math.min(nowMs - this.#pacedMs, PAUSE_MS_MAX))
     this.#pacedMs = nowMs
     if (nowMs - this.#longestStepMs > this.#callLeavesMs) throw new TooHeavy()
@@ -199,7 +202,7 @@ export class Run implements AnswerContext {
     if (head !== undefined && !holds(this.snapshot, head.head)) return NOT_HELD
     if (this.snapshot.catchingUpTo !== undefined) return SWITCHING
     if (this.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
-    // If each batch of a burst got a first turn, this thread would miss its heartbeats.
+    // If every batch of a burst got a first time slice, this thread would miss its heartbeats.
     const waits = body.items.length > CONTENDED_BATCH_CALLS_MAX && this.#parts.lane.isBusy()
     return waits ? this.#afterTurn(0, body) : this.#from(0, body)
   }
@@ -258,27 +261,27 @@ export class Run implements AnswerContext {
     this.#items.push(failure(call, TIMED_OUT).item)
   }
 
-  /** Runs the heavy calls in sequence, so that a batch takes at most one slot in the queue. */
+  /** Runs the offloaded calls sequentially, so that a batch occupies at most one slot in the queue. */
   async #runAside(answer: Answer): Promise<InView> {
     const { aside, clock, metrics, isShort } = this.#parts
-    assert(aside !== undefined, 'a call is set aside where a compute thread runs it')
-    this.release() // nothing more is read here
+    assert(aside !== undefined, 'calls are offloaded only if there is a compute worker')
+    this.release() // this thread reads nothing further
     const endsMs = this.#endsMs + HEAVY_WAIT_MS_MAX
     for (const { at, call } of this.#heavy) {
-      if (clock.nowMs() > endsMs) break // those that are left have timed out
+      if (clock.nowMs() > endsMs) break // the remaining calls keep their timeout error
       if (this.#length > RESPONSE_LENGTH_MAX) {
         this.#items[at] = failure(call, TOO_LARGE).item
         continue
       }
-      // Batches take turns at the compute threads, so their results grow side by side.
+      // Batches are interleaved on the compute workers, so their results accumulate concurrently.
       if (this.#length > FIRST_SLICE_LENGTH_MAX && isShort?.() === true) return BUSY
-      // A batch is sent whole, so its long results are not paged.
+      // A batch response is sent in one piece, so its large results are not paged.
       const asked = answer.batch ? call : { ...call, paging: {} }
       const outcome = await aside(asked, this.head, this.#request)
       this.#request.signal.throwIfAborted()
       if (outcome.kind === 'notHeld') return NOT_HELD
       if (outcome.kind === 'tooLow' && this.#mayWait) return outcome
-      // A gateway has other replicas to ask.
+      // A gateway can retry on another replica.
       if (outcome.kind === 'full' && this.#request.head !== undefined) return BUSY
       if (outcome.kind === 'answered') {
         this.#count(outcome.item)
@@ -293,10 +296,13 @@ export class Run implements AnswerContext {
     return { kind: 'answered', answer }
   }
 
-  /** The pages that follow do not need this run: only its head. */
+  /** Streams a paged result. Later pages need only the head, so they can outlive this execution. */
   #paged(call: Call, item: AnswerItem, next: Cursor): AnswerItem {
     const { aside } = this.#parts
-    assert(aside !== undefined && item.kind === 'encoded', 'a compute thread makes pages, as bytes')
+    assert(
+      aside !== undefined && item.kind === 'encoded',
+      'pages come from a compute worker as encoded bytes',
+    )
     const { head } = this
     const { client } = this.#request
     const more = (from: Cursor, signal: AbortSignal) =>
@@ -331,7 +337,7 @@ export class Run implements AnswerContext {
     else if (item.kind === 'encoded') for (const { length } of item.parts) this.#length += length
   }
 
-  /** Yields to other work, then continues if the store still holds the head. */
+  /** Yields to the event loop, then continues if the store can still serve the head. */
   async #afterTurn(next: number, body: Calls): Promise<InView> {
     const { clock } = this.#parts
     if (!(await this.#mayGoOn())) return BUSY
@@ -339,7 +345,7 @@ export class Run implements AnswerContext {
     this.#request.signal.throwIfAborted()
     this.#nowMs = clock.nowMs()
     this.#sliceEndsMs = this.#nowMs + SLICE_MS_MAX
-    this.#turnEndsLength = Number.POSITIVE_INFINITY // few hold more than a first turn's
+    this.#turnEndsLength = Number.POSITIVE_INFINITY // the limiter bounds how many batches get this far
     if (!this.#isBound || this.#nowMs >= this.#snapshotEndsMs) {
       this.#rebind()
       if (!holds(this.snapshot, this.head.head)) return NOT_HELD
@@ -347,7 +353,7 @@ export class Run implements AnswerContext {
     return this.#from(next, body)
   }
 
-  /** After its first turn a body waits for a place in the lane, without a snapshot. */
+  /** After its first time slice, a batch releases its snapshot and waits for a limiter permit. */
   async #mayGoOn(): Promise<boolean> {
     const { lane, isShort } = this.#parts
     if (isShort?.() === true) return false
@@ -391,5 +397,5 @@ function refusal(
 }
 
 export function notServedYet(number: number): string {
-  return `block ${number} is not served here yet, try again`
+  return `block ${number} is not available on this replica yet, try again`
 }

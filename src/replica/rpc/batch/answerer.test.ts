@@ -29,7 +29,7 @@ const alice = toHex(ALICE)
 
 type Item = Answer['items'][number]
 
-/** A replica's answerer over a store in memory. Alice's balance at block n is n. */
+/** An RPC handler over an in-memory store. Alice's balance at block n is n. */
 function replica({
   clock = createVirtualClock(),
   ...more
@@ -75,7 +75,7 @@ function replica({
     snapshot.release()
     return snapshot.heads.head.number
   }
-  /** As the applier does: the board knows of a commit before it is there. */
+  /** Like the applier, updates the shared status before it commits. */
   const write = (change: (writer: StoreWriter) => void): void => {
     board.setSequence(board.sequence() + 1)
     store.commit(change)
@@ -107,7 +107,7 @@ function call(method: string, ...params: unknown[]): Record<string, unknown> {
 }
 
 function result(item: Item | undefined): unknown {
-  assert.ok(item?.kind === 'answered' || item?.kind === 'encoded', 'a result is said')
+  assert.ok(item?.kind === 'answered' || item?.kind === 'encoded', 'the item has a result')
   return (JSON.parse(textOf(item)) as { result: unknown }).result
 }
 
@@ -120,7 +120,7 @@ function textOf(item: Item): string {
 }
 
 function error(item: Item | undefined): { code: number; message: string } {
-  assert.ok(item !== undefined && 'json' in item, 'something is said')
+  assert.ok(item !== undefined && 'json' in item, 'the item has a JSON response')
   return (JSON.parse(item.json) as { error: { code: number; message: string } }).error
 }
 
@@ -129,7 +129,7 @@ const at = (frame: Frame): HeadContext => {
   return { position: 1, head, safe: head, finalized: head }
 }
 
-test('state is answered at the block that is named, by tag, number or hash', async () => {
+test('RpcHandler reads state at the block selected by tag, number or hash', async () => {
   const { add, items } = replica()
   add()
   const second = add()
@@ -139,7 +139,7 @@ test('state is answered at the block that is named, by tag, number or hash', asy
   assert.deepEqual(answers.map(result), ['0x3', '0x1', '0x2', '0x2', '0x3'])
 })
 
-test('a body names the block that it was read at, and the verified one', async () => {
+test('a response reports the block it was read at and the verified block', async () => {
   const { add, ask, write } = replica()
   const first = add()
   const second = add()
@@ -153,7 +153,7 @@ test('a body names the block that it was read at, and the verified one', async (
   })
 })
 
-test('with `serve: verified` the head never rises above the verified block', async () => {
+test('`serve: verified` caps the head at the verified block', async () => {
   const { add, items, write } = replica({ serve: 'verified' })
   const [first] = [add(), add()]
   const verified = refOf(first.block.header)
@@ -162,7 +162,7 @@ test('with `serve: verified` the head never rises above the verified block', asy
   assert.deepEqual(answers.map(result), ['0x1', '0x1'])
 })
 
-/** A clock that advances at every reading, and runs `meanwhile` when a body yields. */
+/** A clock that advances on every read, and runs `meanwhile` when a batch yields. */
 function busyClock(meanwhile: () => void): Clock {
   let nowMs = 0
   return {
@@ -172,7 +172,7 @@ function busyClock(meanwhile: () => void): Clock {
   }
 }
 
-test('a long batch is read at one block, whatever is committed between its calls', async () => {
+test('a long batch reads one block despite commits between its calls', async () => {
   const turns = { taken: 0 }
   const clock = busyClock(() => {
     turns.taken++
@@ -181,11 +181,11 @@ test('a long batch is read at one block, whatever is committed between its calls
   const { add, items } = replica({ clock })
   add()
   const answers = await items(Array.from({ length: 200 }, () => call('eth_getBalance', alice)))
-  assert.ok(turns.taken > 20, 'others had their turn')
+  assert.ok(turns.taken > 20, 'the batch yielded')
   assert.deepEqual(new Set(answers.map(result)), new Set(['0x1']))
 })
 
-test('a long batch whose head is reorganised away begins anew, and is read at one block again', async () => {
+test('a long batch restarts at the new head if a reorg removes its head', async () => {
   let reorganised = false
   const clock = busyClock(() => {
     if (reorganised) return
@@ -204,7 +204,7 @@ test('a long batch whose head is reorganised away begins anew, and is read at on
   assert.deepEqual(new Set(answers.map(result)), new Set(['0x2']))
 })
 
-test('in the middle of a large switch nothing is answered: a gateway asks another, and who has no other waits', async () => {
+test('during a large reorg, gateway requests are rejected and direct requests wait', async () => {
   const clock = createVirtualClock()
   const { add, ask, commit, grow, items, write } = replica({ clock })
   const first = add()
@@ -214,14 +214,14 @@ test('in the middle of a large switch nothing is answered: a gateway asks anothe
   await clock.advance(replicaRpcLimits.blockWaitMaxMs.value)
   const { code, message } = error((await late)[0])
   assert.equal(code, -32005)
-  assert.match(message, /large reorganisation/)
+  assert.match(message, /large reorg/)
   const waiting = items(call('eth_blockNumber'))
   write((writer) => writer.setCatchingUpTo(undefined))
   commit(grow())
   assert.equal(result((await waiting)[0]), '0x2')
 })
 
-test("a gateway's body is answered at the head that it names, with the tags that it names", async () => {
+test('a gateway request is served at the head, safe and finalized blocks that it specifies', async () => {
   const { add, items } = replica()
   const [first, second] = [add(), add()]
   add()
@@ -237,7 +237,7 @@ test("a gateway's body is answered at the head that it names, with the tags that
   assert.equal((block as { number: string }).number, '0x2')
 })
 
-test('nothing above the named head is shown, neither block nor transaction', async () => {
+test('blocks and transactions above the requested head are hidden', async () => {
   const { add, items } = replica()
   const first = add()
   const second = add({ logs: [[]] })
@@ -252,10 +252,10 @@ test('nothing above the named head is shown, neither block nor transaction', asy
   assert.equal(result(block), null)
   assert.equal(result(receipt), null)
   assert.equal(transaction?.kind, 'forward')
-  assert.equal(byNumber?.kind, 'retry', 'it is announced: the gateway asks at its next head')
+  assert.equal(byNumber?.kind, 'retry', 'the block is announced, so the gateway retries at its next head')
 })
 
-test('a head that is not on this chain, or above it, is not held', async () => {
+test('a requested head that is non-canonical or ahead of the store yields notHeld', async () => {
   const { add, ask, grow, chain } = replica()
   add()
   const side = grow({ parent: chain.genesis, extra: 'side' })
@@ -264,7 +264,7 @@ test('a head that is not on this chain, or above it, is not held', async () => {
   assert.deepEqual(await ask(call('eth_blockNumber'), { head: at(above) }), { kind: 'notHeld' })
 })
 
-test('a block above all that was announced is unknown at once, in the words of geth', async () => {
+test("a block above the announced head fails immediately with geth's errors", async () => {
   const { add, items } = replica()
   add()
   const calls = [
@@ -282,7 +282,7 @@ test('a block above all that was announced is unknown at once, in the words of g
   assert.deepEqual(error(backwards), { code: -32602, message: 'invalid block range params' })
 })
 
-test('an announced block is waited for, and the whole body read when it is there', async () => {
+test('a request for an announced block waits for it, then reruns the whole batch', async () => {
   const { add, board, items } = replica()
   add()
   board.announce(2)
@@ -292,7 +292,7 @@ test('an announced block is waited for, and the whole body read when it is there
   assert.deepEqual((await answers).map(result), ['0x2', '0x2'])
 })
 
-test('what did not come in time is refused so that clients try again; the rest of its batch is answered', async () => {
+test('a call whose block arrives too late gets a retryable error while the rest of its batch succeeds', async () => {
   const clock: VirtualClock = createVirtualClock()
   const { add, board, items } = replica({ clock })
   add()
@@ -301,11 +301,14 @@ test('what did not come in time is refused so that clients try again; the rest o
   await clock.advance(501)
   const [late, early] = await answers
   assert.equal(late?.kind, 'retry')
-  assert.deepEqual(error(late), { code: -32005, message: 'block 2 is not served here yet, try again' })
+  assert.deepEqual(error(late), {
+    code: -32005,
+    message: 'block 2 is not available on this replica yet, try again',
+  })
   assert.equal(result(early), '0x1')
 })
 
-test('nothing is kept of requests that have waited in vain', async () => {
+test('requests that time out waiting for a block leak nothing', async () => {
   const clock = createVirtualClock()
   const { add, board, items, wakes } = replica({ clock })
   add()
@@ -316,7 +319,7 @@ test('nothing is kept of requests that have waited in vain', async () => {
   assert.equal(wakes.size, 0)
 })
 
-test('X-Min-Block is waited for like an announced block', async () => {
+test('X-Min-Block waits like an announced block', async () => {
   const clock = createVirtualClock()
   const { add, items } = replica({ clock })
   add()
@@ -332,7 +335,7 @@ test('X-Min-Block is waited for like an announced block', async () => {
   )
 })
 
-test('before the end of the feed is reached nothing is answered but that', async () => {
+test('requests fail as not ready until the replica reaches the end of the feed', async () => {
   const chain = createChainBuilder()
   const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
   board.setApplied(7)
@@ -352,13 +355,13 @@ test('before the end of the feed is reached nothing is answered but that', async
   const body = utf8(JSON.stringify([call('eth_blockNumber'), 5]))
   const answer = await answerer.answer(body, { signal: new AbortController().signal })
   assert.ok('items' in answer)
-  const message = 'not ready: catching up, position 7 of 9 of the feed'
+  const message = 'not ready: catching up, at feed position 7 of 9'
   assert.deepEqual(error(answer.items[0]), { code: -32005, message })
   assert.equal(answer.items[0]?.kind, 'retry')
   assert.equal(error(answer.items[1]).code, -32600)
 })
 
-test('what only an execution client can know is forwarded, with what is said where none can be asked', async () => {
+test('calls that need an execution client are forwarded with a fallback response', async () => {
   const { add, items, write } = replica()
   const frames = Array.from({ length: 5 }, () => add())
   const blockHash = frames[1]?.block.header.hash
@@ -376,7 +379,7 @@ test('what only an execution client can know is forwarded, with what is said whe
     ],
     [
       call('eth_sendRawTransaction', '0x00'),
-      said('only an execution client can do this, and none can be asked here'),
+      said('this request needs an execution client, and none is reachable'),
     ],
   ]
   const answers = await items(expected.map(([question]) => question))
@@ -391,7 +394,7 @@ test('what only an execution client can know is forwarded, with what is said whe
   }
 })
 
-test('a head whose state is gone is not held, and no client is asked for the state at another one', async () => {
+test('a head whose state is pruned yields notHeld instead of being forwarded at another head', async () => {
   const { add, ask, items, write } = replica()
   const frames = [1, 2, 3, 4, 5].map(() => add())
   write((writer) => assert.ok(writer.pruneHistory(3, 10_000)))
@@ -406,17 +409,17 @@ test('a head whose state is gone is not held, and no client is asked for the sta
   assert.equal(item?.kind, 'retry')
   assert.deepEqual(error(item), {
     code: -32005,
-    message: 'the state of block 2 is not kept here any more, try again',
+    message: 'the state of block 2 has been pruned on this replica, try again',
   })
 })
 
-test('a receipt that is not in the view does not exist: no client is asked', async () => {
+test('an unknown receipt is null and is not forwarded', async () => {
   const { add, items } = replica()
   add()
   assert.equal(result((await items(call('eth_getTransactionReceipt', `0x${'55'.repeat(32)}`)))[0]), null)
 })
 
-test('safe and finalized are not found before the first word on them', async () => {
+test('safe and finalized are not found until finality is first reported', async () => {
   const { add, items } = replica()
   add()
   const answers = await items(['safe', 'finalized'].map((tag) => call('eth_getBlockByNumber', tag, false)))
@@ -426,7 +429,7 @@ test('safe and finalized are not found before the first word on them', async () 
   )
 })
 
-test('notifications are answered with nothing, whatever became of them', async () => {
+test('notifications get no response, even if they fail', async () => {
   const { add, items } = replica()
   add()
   const methods = ['eth_blockNumber', 'eth_nothing', 'eth_sendRawTransaction']
@@ -443,7 +446,7 @@ const log = (n: number): Log => ({
   data: utf8(`${n}`),
 })
 
-test('logs are filtered, in order, with their places', async () => {
+test('eth_getLogs returns matching logs in order, with their positions', async () => {
   const { add, items } = replica()
   add({ logs: [[log(1), log(2)], [log(1)]] })
   add({ logs: [[log(3)]] })
@@ -464,7 +467,7 @@ test('logs are filtered, in order, with their places', async () => {
   )
 })
 
-test('more logs than one answer takes are refused with a range that will do, as Infura says it', async () => {
+test("eth_getLogs rejects too many results with a suggested range in Infura's format", async () => {
   const { add, items } = replica()
   add({ logs: [[log(1)]] })
   add({ logs: [Array.from({ length: 9_999 }, () => log(2))] })
@@ -479,7 +482,7 @@ test('more logs than one answer takes are refused with a range that will do, as 
   assert.equal((result(fitting) as unknown[]).length, 10_000)
 })
 
-test('a wide range is refused with the widest that will do', async () => {
+test('eth_getLogs rejects a wide range and suggests the widest allowed one', async () => {
   const { chain, commit, items } = replica()
   const frames = Array.from({ length: 10_001 }, () => chain.next())
   commit(...frames)
@@ -489,7 +492,7 @@ test('a wide range is refused with the widest that will do', async () => {
   assert.deepEqual(result(fitting), [])
 })
 
-test('calls and errors are counted by method and code; names of users are not', async () => {
+test('metrics count calls by method and errors by code, without a label for unknown methods', async () => {
   const { add, items, meter } = replica()
   add()
   await items([call('eth_blockNumber'), call('eth_made_up'), call('eth_made_up_too'), call('eth_getBalance')])
@@ -501,12 +504,12 @@ test('calls and errors are counted by method and code; names of users are not', 
   assert.doesNotMatch(text, /made_up/)
 })
 
-test('a batch whose answers together are too large is refused from there on', async () => {
+test('a batch rejects its remaining calls once the response size limit is reached', async () => {
   const clock = createVirtualClock()
   const { add, items } = replica({ clock })
   add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(4_500_000) }]] })
   const asked = items(Array.from({ length: 5 }, () => call('eth_getLogs', { fromBlock: '0x1' })))
-  await clock.advance(100) // others have their turn after each
+  await clock.advance(100) // the batch yields after each call
   const answers = await asked
   assert.deepEqual(
     answers.map((item) => JSON.parse(textOf(item)).error?.code),
@@ -514,10 +517,10 @@ test('a batch whose answers together are too large is refused from there on', as
   )
 })
 
-/** More bodies than can run and wait together. */
+/** More batches than can run and queue together. */
 const CROWD = 80
 
-test('of bodies with more than one turn a few go on, some wait, and the rest is refused as worth trying again', async () => {
+test('long batches run up to a limit, then queue, then get a retryable error', async () => {
   const clock = createVirtualClock()
   const { add, items } = replica({ clock })
   add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(200_000) }]] })
@@ -526,10 +529,10 @@ test('of bodies with more than one turn a few go on, some wait, and the rest is 
   await clock.advance(1_000)
   const outcomes = (await Promise.all(crowd)).map((answers) => {
     const kinds = new Set(answers.map(({ kind }) => kind))
-    assert.equal(kinds.size, 1, 'a body is answered or refused as a whole')
+    assert.equal(kinds.size, 1, 'a batch succeeds or is rejected as a whole')
     return [...kinds][0]
   })
-  const admitted = LONG_BODIES_MAX + replicaRpcLimits.longBatchesQueuedMax.value * 0.8 // of one client
+  const admitted = LONG_BODIES_MAX + replicaRpcLimits.longBatchesQueuedMax.value * 0.8 // one caller's share
   assert.equal(outcomes.filter((kind) => kind === 'encoded').length, admitted)
   assert.equal(outcomes.filter((kind) => kind === 'retry').length, CROWD - admitted)
   const later = items(body)
@@ -540,7 +543,7 @@ test('of bodies with more than one turn a few go on, some wait, and the rest is 
   )
 })
 
-test('light batches wait while long bodies go on, and do not keep each other waiting afterwards', async () => {
+test('light batches queue behind long ones, and stop queueing once those finish', async () => {
   const clock = createVirtualClock()
   const { add, items } = replica({ clock })
   add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(200_000) }]] })
@@ -561,7 +564,7 @@ async function settled(): Promise<void> {
   for (let i = 0; i < 50; i++) await Promise.resolve()
 }
 
-test('a long body answered for a gateway keeps its place until its answer has left: what is not taken is not made', async () => {
+test('a long batch from a gateway holds its permit until the response is sent', async () => {
   const clock = createVirtualClock()
   const { add, items } = replica({ clock })
   const frame = add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(200_000) }]] })
@@ -582,7 +585,7 @@ test('a long body answered for a gateway keeps its place until its answer has le
   for (const leave of places) leave()
 })
 
-test('a block that was reorganised away is answered by its hash, in the state that it had', async () => {
+test('a reorged block is served by hash, with its own state', async () => {
   const { add, grow, write, commit, items } = replica()
   add()
   const leaves = add()
@@ -611,19 +614,27 @@ test('a block that was reorganised away is answered by its hash, in the state th
     { blockHash: string }[], { blockHash: string; removed: boolean }[], { hash: string }, null,
   ] // biome-ignore format: one line a kind
   assert.deepEqual([results[0].hash, results[0].number], [hash, '0x3'])
-  assert.deepEqual(results.slice(1, 4), ['0x3', '0x3', '0x2'], 'what Alice had there, and what she has')
+  assert.deepEqual(
+    results.slice(1, 4),
+    ['0x3', '0x3', '0x2'],
+    "Alice's balance on the side chain and on the canonical chain",
+  )
   assert.equal(results[4][0]?.blockHash, hash)
   assert.deepEqual([results[5][0]?.blockHash, results[5][0]?.removed], [hash, false])
   assert.equal(results[6].hash, instead.block.header.hash)
-  assert.equal(results[7], null, 'a block above the head is not served before its time')
+  assert.equal(results[7], null, 'a block above the head is not served early')
 
   const [refused] = await items(call('eth_getBalance', alice, { blockHash: hash, requireCanonical: true }))
   assert.match(textOf(refused as Item), /"code":-32000,"message":"hash is not currently canonical"/)
   const [raw] = await items(call('debug_getRawHeader', { blockHash: hash, requireCanonical: true }))
-  assert.equal(result(raw as Item), toHex(gone.block.header.rlp), 'geth does not look at it there')
+  assert.equal(
+    result(raw as Item),
+    toHex(gone.block.header.rlp),
+    'geth ignores requireCanonical for this method',
+  )
 })
 
-test('the logs of a removed block above a shorter branch are answered, unless it follows the head', async () => {
+test('logs of a removed block above a shorter chain are served, unless the block extends the head', async () => {
   const { add, grow, write, commit, items } = replica()
   add()
   const join = add()
@@ -639,7 +650,7 @@ test('the logs of a removed block above a shorter branch are answered, unless it
   assert.match(await logs(), /"blockNumber":"0x4"/)
 })
 
-test('while nothing is final, safe and finalized are what geth makes of them', async () => {
+test('safe and finalized behave as in geth while no block is finalized', async () => {
   const { add, items } = replica()
   add()
   const said = async (method: string, ...more: unknown[]): Promise<unknown[]> =>
@@ -654,7 +665,7 @@ test('while nothing is final, safe and finalized are what geth makes of them', a
   assert.deepEqual(await said('eth_getTransactionByBlockNumberAndIndex', '0x0'), notFound)
 })
 
-test('what a block has changed is answered as long as its state is kept, for a block that was reorganised away too', async () => {
+test('drover_getBlockDelta serves blocks within the state history, including reorged ones', async () => {
   const { add, write, grow, commit, items } = replica()
   const leaves = add()
   const slot = { address: ALICE, key: new Uint8Array(32), value: new Uint8Array(32).fill(7) }
@@ -671,11 +682,11 @@ test('what a block has changed is answered as long as its state is kept, for a b
     storage: { [alice]: { [zero]: `0x${'07'.repeat(32)}` } },
   })
   assert.deepEqual((result(empty) as { accounts: object }).accounts, {})
-  assert.match(error(first).message, /changes of block 0 are not kept.* blocks 1 to 2/)
+  assert.match(error(first).message, /changes of block 0 are not available.* blocks 1 to 2/)
   assert.equal(result(none), null)
 })
 
-test('the status of a replica names its cluster and the blocks that it serves', async () => {
+test('drover_status reports the cluster and the served blocks', async () => {
   const { add, items } = replica()
   const { hash, number } = add().block.header
   const [item] = await items(call('drover_status'))
@@ -684,7 +695,7 @@ test('the status of a replica names its cluster and the blocks that it serves', 
   assert.deepEqual([typeof status.cluster, status.stateFrom], ['string', '0x0'])
 })
 
-test('a call that pretends to be in the next block sees the hash of the head', async () => {
+test('a call with the block number overridden to head + 1 sees the head in BLOCKHASH', async () => {
   const { add, items } = replica()
   add()
   const { number, hash } = add().block.header
@@ -696,7 +707,7 @@ test('a call that pretends to be in the next block sees the hash of the head', a
   assert.equal(result(item), hash)
 })
 
-test('any override turns a precompile into an ordinary account', async () => {
+test('any state override turns a precompile into an ordinary account', async () => {
   const { add, items } = replica()
   add()
   const identity = toHex(bigintTo(4n, 20))
@@ -714,7 +725,7 @@ test('any override turns a precompile into an ordinary account', async () => {
   )
 })
 
-test('methods that sign know no account, and never go to a client', async () => {
+test('signing methods report an unknown account and are never forwarded', async () => {
   const { add, items } = replica()
   add()
   const whole = { from: alice, to: alice, gas: '0x5208', gasPrice: '0x1', nonce: '0x0' }

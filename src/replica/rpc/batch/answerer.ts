@@ -1,8 +1,10 @@
 /**
- * Answers JSON-RPC bodies from the store, for HTTP and for the gateway's link. A call waits a limited time
- * for a block that is announced but not served yet. A call that only an execution client can answer is marked
- * for forwarding. Unknown data is never reported as absent. A gateway's body is answered at exactly the head
- * that it names, or not at all. Until the replica is ready, only reads of final blocks are answered.
+ * The replica's JSON-RPC handler: serves request bodies from the store, for both HTTP and the gateway link.
+ *
+ * A call for a block that is announced but not served yet waits for a limited time. A call that needs an
+ * execution client is marked for forwarding, and unknown data is never reported as absent. A gateway's
+ * request is served at exactly the head that it specifies, or not at all. Until the replica is ready, only
+ * reads of finalized blocks are served.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Answer, AnswerItem } from '#rpc/answer.ts'
@@ -17,9 +19,9 @@ import { inSnapshot } from '#store/store.ts'
 import type { Board } from '#store/progress/shared-status.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
-/** How long a body waits for a block that is announced and not served yet. */
+/** How long a request waits for a block that is announced but not served yet. */
 export const WAIT_MS_MAX = replicaRpcLimits.blockWaitMaxMs.value
-/** How often a body may restart because a reorg removed its head while it ran. */
+/** How many times a batch may be started, since a reorg that removes its head forces a restart. */
 const REORG_RESTARTS_MAX = 5
 
 type Calls = Extract<Body, { kind: 'calls' }>
@@ -29,26 +31,33 @@ export interface AnswererOptions extends BodyOptions {
 }
 
 export interface AnswererParts extends Omit<BodyParts, 'served'> {
-  /** Calls back once at the next change of board or store, unless the returned function is called before. */
+  /**
+   * Registers a one-shot callback for the next change of the shared status or store. Returns its canceller.
+   */
   readonly onceMoved: (wake: () => void) => () => void
-  /** True once the store can be read. Without it, nothing is answered until the replica is ready. */
+  /** True once the store is readable. If absent, nothing is served until the replica is ready. */
   readonly isOpen?: () => boolean
 }
 
 export interface Answerer {
-  /** Synchronous if there is nothing to wait for. @throws the signal's reason if a long body is aborted */
+  /**
+   * Handles a JSON-RPC request body. Returns synchronously if there is nothing to wait for.
+   *
+   * @throws the signal's reason if a long batch is aborted
+   */
   answer(body: Uint8Array, request: RequestContext): Answered | Promise<Answered>
-  /** The heads that a snapshot may serve, with the position that decided them. */
+  /** Returns the heads to serve from a snapshot, with the feed position that decided them. */
   served(snapshot: Snapshot): HeadContext
-  /** Releases the store while idle. Call it before closing the store. */
+  /** Releases the idle store snapshot. Call it before closing the store. */
   rest(): void
 }
 
-/** `notHeld` and `overloaded` are for gateways, which name a head and ask another replica. */
+/** `notHeld` and `overloaded` are returned only to gateways, which then try another replica. */
 export type Answered = Answer | { readonly kind: 'notHeld' | 'overloaded' }
 
 const OVERLOADED: Answered = { kind: 'overloaded' }
 
+/** Creates the JSON-RPC handler of one RPC thread. */
 export function createAnswerer(options: AnswererOptions, parts: AnswererParts): Answerer {
   const served = createServedHeads(options.serve)
   const runner = createBodyRunner(options, { ...parts, served })
@@ -67,7 +76,9 @@ export function createAnswerer(options: AnswererOptions, parts: AnswererParts): 
   }
 }
 
-/** While the replica catches up. The answer names no head, because the store's head is stale. */
+/**
+ * Serves finalized reads during catch-up. The response reports no head, because the store's head is stale.
+ */
 function answerEarly(
   body: Calls,
   request: RequestContext,
@@ -89,9 +100,9 @@ function answerEarly(
     if (outcome.kind !== 'answered') return refusal
     const { block: _block, verifiedNumber: _verified, ...answer } = outcome.answer
     const items = answer.items.map((item, i) => {
-      // Later pages need the head of the first one, and the next batch of the catch-up drops that head.
+      // Later pages need the head of the first page, which the next catch-up batch drops.
       if (item.kind === 'streamed') item.stream.cancel()
-      // The store may still get what it lacks now, such as the snapshot's older blocks.
+      // Data that is missing now may still arrive, such as the snapshot's older blocks.
       else if (item.kind !== 'forward') return item
       return refusal.items[i] as AnswerItem
     })
@@ -99,7 +110,7 @@ function answerEarly(
   })
 }
 
-/** Answers a body that takes more than one turn, or waits for an announced block. */
+/** Slow path: handles a batch that needs several time slices or waits for an announced block. */
 async function answerLater(
   body: Calls,
   request: RequestContext,
@@ -115,23 +126,22 @@ async function answerLater(
 ): Promise<Answered> {
   const { clock } = parts
   const untilMs = clock.nowMs() + WAIT_MS_MAX
-  // Only a later head helps, and a gateway has named its own.
+  // Waiting helps only if a later head may be used, and a gateway has fixed the head.
   let mayWait = request.head === undefined
   let outcome = await first
   let moved: Promise<void> | undefined
   for (let beginnings = 1; ; ) {
     if (outcome.kind === 'answered') return outcome.answer
     if (outcome.kind === 'busy')
-      // A gateway can ask other replicas. Retry items would make it ask this one again at the next head.
+      // A gateway can try other replicas. Retry items would make it query this one again at the next head.
       return request.head === undefined ? allLater(body, 'too many long requests, try again') : OVERLOADED
     const leftMs = untilMs - clock.nowMs()
     if (outcome.kind === 'notHeld') {
       if (request.head !== undefined) return outcome
-      if (beginnings++ === REORG_RESTARTS_MAX)
-        return allLater(body, 'the chain is being reorganised, try again')
+      if (beginnings++ === REORG_RESTARTS_MAX) return allLater(body, 'chain reorg in progress, try again')
     } else if (!mayWait) return allLater(body, whyNotYet(outcome))
     else if (moved === undefined)
-      moved = nextMove(parts, leftMs) // and look again: it may have moved before we asked
+      moved = nextMove(parts, leftMs) // check once more: the head may have changed before we subscribed
     else {
       await moved
       moved = undefined
@@ -153,11 +163,11 @@ function allLater({ batch, items }: Calls, message: string): Answer {
 function whyNotYet(outcome: Extract<InView, { kind: 'tooLow' | 'switching' }>): string {
   return outcome.kind === 'tooLow'
     ? notServedYet(outcome.number)
-    : 'not ready: a large reorganisation is being applied, try again'
+    : 'not ready: applying a large reorg, try again'
 }
 
 function catchingUp(board: Board): string {
-  return `not ready: catching up, position ${board.applied()} of ${board.feedEnd()} of the feed`
+  return `not ready: catching up, at feed position ${board.applied()} of ${board.feedEnd()}`
 }
 
 function nextMove({ onceMoved, clock }: AnswererParts, withinMs: number): Promise<void> {

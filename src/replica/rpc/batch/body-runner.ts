@@ -1,4 +1,7 @@
-/** Starts the run of each body (`answer-body.ts`), and owns the parts that all runs of a thread share. */
+/**
+ * Starts a `BatchExecution` for each request, and owns what the executions on one thread share: store
+ * snapshots, the result cache and the long-request limiter.
+ */
 import type { CallOptions } from '#replica/rpc/call/answer-call.ts'
 import { declareAnswerMetrics } from '#replica/rpc/call/answer-metrics.ts'
 import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX } from '#replica/rpc/limits.ts'
@@ -26,11 +29,12 @@ export interface BodyOptions extends CallOptions {
 
 export interface BodyRunner {
   /**
-   * Synchronous if the whole body fits in one turn.
+   * Executes a batch. Returns synchronously if it fits in one time slice.
+   *
    * @param mayWait stop at the first call whose block is not served yet
    */
   run(body: Calls, request: RequestContext, mayWait: boolean): InView | Promise<InView>
-  /** Lets go of the store while nothing runs. */
+  /** Releases the idle store snapshot. */
   rest(): void
 }
 

@@ -19,7 +19,9 @@ const FIRST = 100
 const PAID = makeAddress(1)
 const COLD = toHex(makeAddress(2))
 
-/** A store that began at block 100 without its state; block 101 has paid one account, and an empty block may follow. */
+/**
+ * A partial-state store that starts at block 100. Block 101 pays one account, and an empty block may follow.
+ */
 function replica({ isFurther = false, first = FIRST } = {}) {
   const chain = createChainBuilder({ number: first })
   const store = openStore(memoryKeyValue(), { compress: stored })
@@ -69,7 +71,7 @@ function replica({ isFurther = false, first = FIRST } = {}) {
   return { ask, missed, head: (isFurther ? further : frame).block.header.hash }
 }
 
-test('state that a block has changed is answered, all other state is asked of a client at the same block', async () => {
+test('state written since the start block is served locally, and other state is forwarded at the same block', async () => {
   const { ask, head } = replica()
   assert.equal((await ask('eth_getBalance', toHex(PAID), 'latest')).result, '0x5')
   const { asked, otherwise } = await ask('eth_getBalance', COLD, 'latest')
@@ -91,10 +93,10 @@ test('state that a block has changed is answered, all other state is asked of a 
   }
 })
 
-test('a tracer that a client would run as JavaScript is refused, and does not go there', async () => {
+test('a JavaScript tracer is rejected instead of being forwarded', async () => {
   const { ask } = replica()
   const known = await ask('debug_traceCall', { to: COLD }, 'latest', { tracer: 'callTracer' })
-  assert.equal(known.otherwise.error.code, -32005, 'a client has the state')
+  assert.equal(known.otherwise.error.code, -32005, 'an execution client has the state')
   for (const config of [{ tracer: '{}' }, { tracer: 'muxTracer', tracerConfig: { '{}': {} } }]) {
     const questions: [string, ...unknown[]][] = [
       ['debug_traceBlockByNumber', '0x65', config],
@@ -107,7 +109,7 @@ test('a tracer that a client would run as JavaScript is refused, and does not go
   assert.match(native.error?.message, /^erc7562Tracer is not supported: use one of/)
 })
 
-test('what an old block misses is fetched at the head, whose state clients do not forget', async () => {
+test('state missing at an old block is fetched at the head, which execution clients have not pruned', async () => {
   const { ask, missed, head } = replica({ isFurther: true })
   await ask('eth_getBalance', COLD, '0x65')
   assert.deepEqual(
@@ -116,7 +118,7 @@ test('what an old block misses is fetched at the head, whose state clients do no
   )
 })
 
-test('what is older than the store is not called pruned or unknown where no client can be asked', async () => {
+test('data older than the store falls back to a retryable error, not to pruned or unknown', async () => {
   const { ask } = replica()
   const { asked, otherwise } = await ask('eth_getBlockByNumber', 'finalized', false)
   assert.deepEqual([asked, otherwise.error.code], [['0x64', false], -32005])
@@ -128,7 +130,7 @@ test('what is older than the store is not called pruned or unknown where no clie
   assert.equal((await ask('eth_getProof', COLD, [])).otherwise.error.code, -32005)
 })
 
-test('what is older than the store is asked of a client, and an unknown hash may be older', async () => {
+test('data older than the store is forwarded, including unknown hashes', async () => {
   const { ask } = replica()
   const unknown = `0x${'55'.repeat(32)}`
   assert.deepEqual((await ask('eth_getBlockByNumber', 'earliest', false)).asked, ['earliest', false])
@@ -141,7 +143,7 @@ test('what is older than the store is asked of a client, and an unknown hash may
   assert.deepEqual((await ask('eth_feeHistory', 5, 'latest', [])).asked, [5, '0x65', []])
 })
 
-test('a search of old logs has the same limit of blocks as any other', async () => {
+test('eth_getLogs enforces its block range limit on forwarded queries too', async () => {
   const { ask } = replica({ first: 20_000 })
   for (const fromBlock of ['earliest', '0x2711'])
     assert.match((await ask('eth_getLogs', { fromBlock })).error.message, /limit of 10000 blocks/)

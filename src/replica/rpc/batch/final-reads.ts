@@ -1,7 +1,9 @@
 /**
- * Finds the bodies that a replica may answer while it catches up. Each call must name a final block that the
- * store has, by number or by hash. The rest of the feed cannot change such an answer. Any other call may depend
- * on blocks that the replica has not reached: a tag, an unknown hash, a transaction by its hash (P3, P4).
+ * Decides which requests a replica may serve while it catches up.
+ *
+ * Every call must select, by number or hash, a finalized block that is in the store, so that the rest of the
+ * feed cannot change the result. Any other call (a tag, an unknown hash, a transaction by hash) may depend on
+ * blocks that the replica has not reached yet (P3 and P4 in docs/promises.md).
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { logFilter } from '#rpc/decode/filter.ts'
@@ -12,11 +14,13 @@ import { methodOf } from '#rpc/method-table.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Calls } from './answer-body.ts'
 
-/** Their first parameter is a block, although the table of methods does not say so. */
+/** Methods whose first parameter is a block, although the method table does not declare it. */
 const BLOCK_FIRST =
   /^(eth_get(Block|Header|BlockTransactionCount)ByHash|eth_get\w+ByBlockHash\w*|debug_getRaw(Block|Header|Receipts))$/
 
-/** The head at which the body can be answered; undefined if the body must wait until the replica is ready. */
+/**
+ * Returns the finalized head at which to serve the batch, or undefined if the replica must be ready first.
+ */
 export function finalHeadFor(
   { items }: Calls,
   snapshot: Snapshot,
@@ -24,8 +28,8 @@ export function finalHeadFor(
 ): HeadContext | undefined {
   const { heads, historyFrom, catchingUpTo } = snapshot
   if (catchingUpTo !== undefined) return undefined
-  // A snapshot is published when its block is final, but it has the older marks of the time when it was read.
-  // The answer names no head, so it cannot tell that a block is not verified.
+  // A published snapshot's block is finalized, but it carries the older safe and finalized heads from when it
+  // was read. The response reports no head, so it cannot flag a block as unverified.
   const number = Math.min(Math.max(heads.finalized.number, historyFrom), heads.verified.number)
   const isFinal = (place: BlockPlace | undefined): boolean => {
     if (place === undefined || place.kind === 'tag') return false
@@ -38,12 +42,12 @@ export function finalHeadFor(
   return head && { position, head, safe: head, finalized: head }
 }
 
-/** Undefined stands for a block that the call leaves to the head, and for parameters that cannot be read. */
+/** Lists the blocks that a call selects. Undefined stands for an implicit head or unparsable parameters. */
 function placesIn({ method, params }: Call): readonly (BlockPlace | undefined)[] {
   const known = methodOf(method)
   const index = BLOCK_FIRST.test(method) ? 0 : known?.block?.index
   const value: unknown = index !== undefined && Array.isArray(params) ? params[index] : undefined
-  // A trace may wait for state, and would take a core from the applier.
+  // A trace may wait for state, and would take a CPU from the applier.
   if (value == null || known?.lane === 'compute') return [undefined]
   try {
     if (known?.block?.by !== 'range') return [blockPlace(value, 0)]

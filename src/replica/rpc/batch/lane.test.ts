@@ -4,7 +4,7 @@ import { createLane } from './lane.ts'
 
 const patient = new AbortController().signal
 
-test('so many run, so many wait, and more are refused at once', async () => {
+test('the limiter admits up to runningMax, queues up to waitingMax, and rejects the rest', async () => {
   const lane = createLane({ runningMax: 2, waitingMax: 1 })
   assert.equal(lane.enter(patient), true)
   assert.equal(lane.enter(patient), true)
@@ -13,16 +13,16 @@ test('so many run, so many wait, and more are refused at once', async () => {
   assert.equal(lane.enter(patient), false)
   lane.leave()
   assert.equal(await third, true)
-  assert.ok(lane.enter(patient) instanceof Promise, 'the place was taken by who waited')
+  assert.ok(lane.enter(patient) instanceof Promise, 'the permit passed to the waiter')
 })
 
-test('one client cannot take all places for waiting', () => {
+test('one caller cannot fill the whole wait queue', () => {
   const lane = createLane({ runningMax: 1, waitingMax: 10 })
   while (lane.enter(patient, 1) !== false);
   assert.deepEqual([lane.isFull(1), lane.isFull(2)], [true, false])
 })
 
-test('they are let in in the order in which they came', async () => {
+test('waiters are admitted in FIFO order', async () => {
   const lane = createLane({ runningMax: 1, waitingMax: 4 })
   lane.enter(patient)
   const order: number[] = []
@@ -34,10 +34,10 @@ test('they are let in in the order in which they came', async () => {
   lane.leave()
   await Promise.all(all)
   assert.deepEqual(order, [1, 2, 3])
-  assert.equal(lane.enter(patient), true, 'the lane is empty again')
+  assert.equal(lane.enter(patient), true, 'all permits are free again')
 })
 
-test('a client that goes away while it waits makes room and takes no place', async () => {
+test('an aborted waiter frees its queue slot and takes no permit', async () => {
   const lane = createLane({ runningMax: 1, waitingMax: 1 })
   lane.enter(patient)
   const gone = new AbortController()

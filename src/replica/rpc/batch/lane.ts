@@ -1,24 +1,28 @@
 /**
- * A lane for work that takes more than one turn. It limits how many bodies run and how many wait, and refuses
- * the rest. Without it, many long bodies would each advance a little and hold their partial results, and none
- * would finish. A small request would wait for one turn of each.
+ * Concurrency limiter for requests that need more than one time slice. It bounds how many run and how many
+ * queue, and rejects the rest.
+ *
+ * Without it, many long requests would each advance a little while holding their partial results, and none
+ * would finish. A small request would wait for one time slice of each.
  */
 import { type ClientKey, Room } from '#lib/fairness/room.ts'
 
 export interface Lane {
   /**
-   * False at once if too many wait, or later if the signal is aborted. An admitted caller must call `leave`.
+   * Acquires a permit, which must then be returned with `release`. Yields false immediately if the queue is
+   * full, or later if the signal is aborted.
    */
   enter(signal: AbortSignal, client?: ClientKey): Promise<boolean> | boolean
   leave(): void
-  /** Counts a body that has outlasted a turn, until the returned function is called. */
+  /** Counts a request as long-running until the returned function is called. */
   countLong(): () => void
   /**
-   * Long bodies take all places, so a new batch gets no first turn. Batches that wait only for that reason do not
-   * count. Otherwise, after one pause of the thread, they would keep each other waiting for as long as they come.
+   * True if long requests use all permits, in which case a new batch gets no first time slice. Batches that
+   * queue only for that reason do not count. Otherwise, after one pause of the thread, they would keep each
+   * other queued for as long as new ones arrive.
    */
   isBusy(): boolean
-  /** Further work of this client is refused. */
+  /** True if this caller's next request would be rejected instead of queued. */
   isFull(client: ClientKey): boolean
 }
 
@@ -61,7 +65,7 @@ export function createLane(limits: { readonly runningMax: number; readonly waiti
         running--
         return
       }
-      waiting.delete(next) // its place passes on: `running` stays
+      waiting.delete(next) // the permit is handed over, so `running` is unchanged
       next(true)
     },
   }

@@ -1,4 +1,4 @@
-/** Runs one call in the view of its body: picks the handler, and turns its result or error into an answer. */
+/** Dispatches one JSON-RPC call to its method handler, and converts the result or error into a response. */
 import { covers } from '#chain/part.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
@@ -36,19 +36,19 @@ export interface CallOptions {
   readonly callTimeMaxMs: number
 }
 
-/** The outcome of a call, and its error code if it failed. */
+/** The response to one call, with its error code if it failed. */
 export interface Answered {
   readonly item: AnswerItem
   readonly errorCode?: number
   /** Present if the item is a page and more follow. */
   readonly next?: Cursor
-  /** Gives the item's bytes back. To be called when they have been read. */
+  /** Releases the item's buffer. Call it once the bytes have been read. */
   readonly free?: () => void
-  /** Only this item has its bytes, so another thread may take them over. */
+  /** The item owns its buffer exclusively, so it can be transferred to another thread. */
   readonly isOwn?: true
-  /** The result is in this spool, and the item is silent. */
+  /** The spool file that holds the result. The item is then empty (`silent`). */
   readonly spool?: string
-  /** The item is used only if this need cannot be met. */
+  /** Missing state to fetch before a rerun. The item is used only if that fails. */
   readonly need?: Need | undefined
   /** The call is forwarded because the state of its block is pruned. */
   readonly isBelowHorizon?: boolean
@@ -58,10 +58,15 @@ export type Outcome = Answered | NotHereYet | TooHeavy
 export const TIMED_OUT: RpcError = { code: CODE.timeout, message: 'request timed out' }
 const FILTERS_ELSEWHERE: RpcError = {
   code: CODE.methodNotFound,
-  message: 'a replica has no filters: ask a gateway',
+  message: 'replicas do not support filters: send this request to a gateway',
 }
 
-/** @throws HeadGone */
+/**
+ * Runs one call in the given context.
+ *
+ * @returns the response, or the signal that the call must wait for a block or be offloaded
+ * @throws HeadUnavailable if the store can no longer serve the context's head
+ */
 export function runCall(call: Call, context: AnswerContext, methods: Methods, log: Logger): Outcome {
   const handler = methods.get(call.method)?.handler
   if (handler === undefined) return elsewhere(call)
@@ -94,19 +99,21 @@ export function runCall(call: Call, context: AnswerContext, methods: Methods, lo
   }
 }
 
-/** The execution client knows the rules that this release lacks. */
+/** Forwards a call on a fork that this release does not implement, since the execution client does. */
 function unknownRules(fault: unknown): ForwardWanted {
   return new ForwardWanted({ error: { code: CODE.server, message: messageOf(fault) } })
 }
 
 /**
- * For a call that reads a part which this replica lacks. A gateway then asks a replica with that part.
- * @throws as refuseUnserved
+ * Forwards a call that reads data which this replica does not store (`--serve`). A gateway then tries a
+ * replica that does.
+ *
+ * @throws as `precheckTrace` does
  */
 function outsideItsPart(call: Call, context: AnswerContext): Answered {
   const part = partReadBy(call.method)
   if (part === 'all') refuseUnserved(call, context)
-  const message = `${call.method} needs a replica with --serve ${part}, and none has answered`
+  const message = `${call.method} needs a replica with --serve ${part}, and none has responded`
   return forward(
     call,
     { error: { code: CODE.limit, message } },
@@ -118,11 +125,14 @@ function elsewhere(call: Call): Answered {
   const method = methodOf(call.method)
   if (method === undefined) return failure(call, unknownMethod(call))
   if (method.where === 'filter') return failure(call, FILTERS_ELSEWHERE)
-  // The other methods of the table need an execution client. The gateway may have a master to ask.
+  // All other methods in the table need an execution client, which the gateway may reach through a master.
   return forward(call, { error: NO_CLIENT }, plainRequest(call))
 }
 
-/** Runs the handler in the body's view. A call about a non-canonical block runs in the view of its branch. */
+/**
+ * Runs the handler on the canonical chain. If the call selects a non-canonical block, reruns it on that side
+ * chain.
+ */
 function inItsBranch(handler: Handler, { params }: Call, context: AnswerContext): ReturnType<Handler> {
   try {
     return handler(params, context)
@@ -167,7 +177,7 @@ export function failure(call: Call, error: RpcError): Answered {
   return { item, errorCode: error.code }
 }
 
-/** Worth trying again. */
+/** Builds a retryable error response (-32005). */
 export function retryLater(call: Call, message: string): Answered {
   const item: AnswerItem = call.notification
     ? SILENT

@@ -4,7 +4,7 @@ import type { Meter } from '#io/meter.ts'
 import { CODE } from '#rpc/errors.ts'
 import { METHODS } from '#rpc/method-table.ts'
 
-/** Users can send any method name, so only names from the table get their own series. */
+/** Callers can send any method name, so only names from the method table get their own series. */
 const OTHER = { method: 'other' }
 const BY_METHOD: ReadonlyMap<string, { readonly method: string }> = new Map(
   Object.keys(METHODS).map((method) => [method, { method }]),

@@ -9,7 +9,7 @@ const ref = (number: number): BlockRef => ({
   hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
 })
 const head = { position: 1, head: ref(20), safe: ref(15), finalized: ref(10) }
-/** Knows the hashes from block 8 on. */
+/** A snapshot with the block hashes from block 8 on. */
 const snapshot = {
   hashAt: (number: number) => (number < 8 ? undefined : ref(number).hash),
   numberOf: (hash: BlockHash) => (Number(hash.slice(2)) < 8 ? undefined : Number(hash.slice(2))),
@@ -24,7 +24,7 @@ const asked = (method: string, ...params: unknown[]): unknown => {
   return rest
 }
 
-test('a client is asked for state at the hash of the block that a tag or number names here', () => {
+test('forwardedRequest replaces a tag or number with the local block hash', () => {
   const block = (number: number) => ({ params: ['0xaa', { blockHash: ref(number).hash }], held: true })
   assert.deepEqual(asked('eth_getBalance', '0xaa'), block(20))
   assert.deepEqual(asked('eth_getBalance', '0xaa', 'latest'), block(20))
@@ -39,11 +39,11 @@ test('a client is asked for state at the hash of the block that a tag or number 
   })
 })
 
-test('a block below all known hashes is asked for by its number, of a client that has the served head', () => {
+test('forwardedRequest keeps the number of a block without a known hash, and pins the served head', () => {
   assert.deepEqual(asked('eth_getBalance', '0xaa', '0x7'), { params: ['0xaa', '0x7'], at: AT })
 })
 
-test('what the user wrote stays where a client has its own word for it, or a hash says it all', () => {
+test('forwardedRequest leaves pending, earliest and block hashes unchanged', () => {
   for (const place of ['pending', 'earliest', { blockHash: ref(3).hash }])
     assert.deepEqual(asked('eth_getBalance', '0xaa', place), { params: ['0xaa', place] })
   const here = { blockHash: ref(9).hash, requireCanonical: true }
@@ -51,7 +51,7 @@ test('what the user wrote stays where a client has its own word for it, or a has
   assert.deepEqual(asked('eth_getTransactionByHash', '0x01'), { params: ['0x01'] })
 })
 
-test('a method that takes only numbers names the served head, which the client must have', () => {
+test('forwardedRequest pins the served head for methods that take only numbers', () => {
   assert.deepEqual(asked('eth_getBlockByNumber', 'latest', false), { params: ['0x14', false], at: AT })
   assert.deepEqual(asked('eth_feeHistory', 5, 'safe', []), { params: [5, '0xf', []], at: AT })
   assert.deepEqual(asked('eth_getLogs', { fromBlock: 'earliest' }), {
@@ -61,7 +61,7 @@ test('a method that takes only numbers names the served head, which the client m
   assert.deepEqual(asked('eth_getLogs', { blockHash: ref(3).hash }), { params: [{ blockHash: ref(3).hash }] })
 })
 
-test('a range is pinned in every spelling that geth takes', () => {
+test('forwardedRequest pins a log range in every spelling that geth accepts', () => {
   const params = [{ FromBlock: '0x1', TOBLOCK: 'safe', blockHash: null, Topics: [] }]
   const call = { idText: '1', method: 'eth_getLogs', params, requestText: '{}', notification: false }
   assert.deepEqual(JSON.parse(forwardedRequest(call, { head, snapshot })).params, [

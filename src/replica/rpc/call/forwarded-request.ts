@@ -1,9 +1,11 @@
 /**
- * The text of a call that a master's client is to answer in this replica's place. The client has a head of
- * its own, so each tag becomes the block that it names here, by its hash if the method takes one. A method
- * that takes only numbers gets `at`, the served head: the master compares it with the client's chain before
- * and after the call. Then the answer is true at the served head, from any client. `held` says that the block
- * is here: a client without it is behind, and cannot say that there is no such block.
+ * Rewrites a call for forwarding to a master's execution client, so that the result is correct at the served
+ * head whichever client handles it.
+ *
+ * The client has its own head, so each tag is replaced with the block that it resolves to here, by hash if
+ * the method accepts one. A method that takes only numbers gets the field `at`, the served head, which the
+ * master checks against the client's chain before and after the call. The field `held` means that this
+ * replica has the block: a client without it is behind, so its "not found" is not authoritative.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -16,11 +18,15 @@ import type { AnswerContext } from '#replica/rpc/view/answer-context.ts'
 
 type View = Pick<AnswerContext, 'head' | 'snapshot'>
 
-/** Not the user's own text, which could have the fields `at` and `held`. */
+/**
+ * Serializes a call without pinning it. The caller's own text is not reused, as it could contain `at` or
+ * `held`.
+ */
 export function plainRequest({ idText, method, params }: Call): string {
   return JSON.stringify({ jsonrpc: '2.0', id: JSON.parse(idText) as unknown, method, params })
 }
 
+/** Serializes a call with its block parameter pinned to the served chain. */
 export function forwardedRequest(call: Call, view: View): string {
   const { idText, method, params } = call
   const block = methodOf(method)?.block
@@ -41,14 +47,14 @@ export function forwardedRequest(call: Call, view: View): string {
   return JSON.stringify({ ...called, params: withPlace, ...pin })
 }
 
-/** The user has named a block of this chain by its hash. */
+/** True if the caller selected a canonical block by hash. */
 function isHeld(value: unknown, { index, by }: NonNullable<Method['block']>, { snapshot }: View): boolean {
   if (by !== 'hash' || value === undefined || value === null) return false
   const place = blockPlace(value, index)
   return place.kind === 'hash' && snapshot.numberOf(place.hash) !== undefined
 }
 
-/** Undefined if the user's parameter is forwarded unchanged. */
+/** Returns the pinned block parameter, or undefined if the caller's value is forwarded unchanged. */
 function pinned(value: unknown, { index, by }: NonNullable<Method['block']>, view: View): unknown {
   if (by === 'range') return pinnedRange(value, view.head)
   const place = value === undefined || value === null ? LATEST : blockPlace(value, index)
@@ -59,7 +65,7 @@ function pinned(value: unknown, { index, by }: NonNullable<Method['block']>, vie
   return hash === undefined ? quantityText(number) : { blockHash: hash }
 }
 
-/** The filter's ends without the tags that move. */
+/** Replaces the moving tags in a filter's range with block numbers. */
 function pinnedRange(filter: unknown, head: HeadContext): unknown {
   if (typeof filter !== 'object' || filter === null) return undefined
   const { blockHash, fromBlock, toBlock, ...criteria } = writtenFilter(filter)
@@ -71,7 +77,9 @@ function pinnedRange(filter: unknown, head: HeadContext): unknown {
   return { ...criteria, fromBlock: end(fromBlock), toBlock: end(toBlock) }
 }
 
-/** Undefined for `earliest` and `pending`, which the client resolves itself. */
+/**
+ * Resolves a tag. Returns undefined for `earliest` and `pending`, which the execution client resolves itself.
+ */
 function marked({ head, safe, finalized }: HeadContext, tag: Tag): BlockRef | undefined {
   return { latest: head, safe, finalized, earliest: undefined, pending: undefined }[tag]
 }

@@ -1,4 +1,4 @@
-/** How a method is answered: from its parameters, in the view of a body. */
+/** The type of a JSON-RPC method handler, and of the table that maps method names to handlers. */
 import type { EncodedResult } from '#rpc/answer.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import type { Method } from '#rpc/method-table.ts'
@@ -6,12 +6,16 @@ import type { AnswerContext } from '#replica/rpc/view/answer-context.ts'
 import type { ResultPage } from '#replica/rpc/view/result-page.ts'
 import type { SpooledResult } from '#replica/rpc/view/trace-output.ts'
 
-/** @throws RpcFailure, ForwardWanted, NotHereYet, and what the context's pace throws */
+/**
+ * Computes a method's result from its parameters.
+ *
+ * @throws RpcFailure, ForwardRequired, BlockNotYetServed, and whatever `context.pace` throws
+ */
 export type Handler = (
   params: unknown,
   context: AnswerContext,
 ) => Json | EncodedResult | ResultPage | SpooledResult
 export type Handlers = Readonly<Record<string, Handler>>
 
-/** The methods that a replica answers, by name: the handler, and the lane that the method table says. */
+/** The methods that a replica serves, by name: the handler, and where the method table schedules it. */
 export type Methods = ReadonlyMap<string, { readonly handler: Handler; readonly lane: Method['lane'] }>

@@ -1,6 +1,7 @@
 /**
- * A replica with one part leaves traces to an execution client, which may be ahead of the served head. So the replica
- * first makes sure that the call names no block or transaction above that head.
+ * Checks a trace call before it is forwarded. A replica that stores only state or only the index (`--serve`)
+ * leaves traces to an execution client, which may be ahead of the served head. The call must therefore not
+ * select a block or transaction above that head.
  */
 import { type AnswerContext, Beside, findNumber } from '#replica/rpc/view/answer-context.ts'
 import { writtenFilter } from '#rpc/decode/filter.ts'
@@ -12,7 +13,11 @@ import { methodOf } from '#rpc/method-table.ts'
 const BY_TRANSACTION = /^(debug_traceTransaction|trace_(transaction|get|replayTransaction))$/
 const BY_BLOCK_HASH = /^debug_(traceBlockByHash|intermediateRoots)$/
 
-/** @throws RpcFailure, NotHereYet, ForwardWanted */
+/**
+ * Rejects a call whose block or transaction is not at or below the served head.
+ *
+ * @throws RpcFailure, BlockNotYetServed, ForwardRequired
+ */
 export function refuseUnserved({ method, params }: Call, context: AnswerContext): void {
   const given: readonly unknown[] = Array.isArray(params) ? params : []
   if (BY_TRANSACTION.test(method)) return refuseUnknownTransaction(hash32(given[0], 0), context)
@@ -31,9 +36,9 @@ export function refuseUnserved({ method, params }: Call, context: AnswerContext)
 
 function refuseUnknownTransaction(hash: Uint8Array, { snapshot, head }: AnswerContext): void {
   if (snapshot.holds === 'state')
-    throw failed('limit', 'no replica with --serve index has answered, try again')
+    throw failed('limit', 'no replica with --serve index has responded, try again')
   const number = snapshot.transaction(hash)?.number
-  // Beside a running node, an unknown transaction may be older than the store.
+  // On an attached cluster, an unknown transaction may be older than the store.
   if (number === undefined ? snapshot.chainFrom === 0 : number > head.head.number)
     throw failed('server', 'transaction not found')
 }

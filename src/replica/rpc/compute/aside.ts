@@ -1,6 +1,6 @@
 /**
- * An answer thread's interface to the compute threads. A call that exceeds its time in the answer thread runs
- * again in a compute thread, at the same head.
+ * Offloads heavy calls from an RPC thread to the compute workers. A call that exceeds its time on the RPC
+ * thread is rerun on a worker, at the same head.
  */
 import type { ClientKey } from '#lib/fairness/room.ts'
 import type { Mailbox } from '#io/mailbox.ts'
@@ -11,7 +11,7 @@ import type { AnswerItem } from '#rpc/answer.ts'
 import { resultParts } from '#rpc/errors.ts'
 import type { AsideOutcome, ComputeAsk, ComputeReply, HeavyCall } from './compute-messages.ts'
 
-/** Never rejects; `failed` also if the caller has left. */
+/** Runs a call on a compute worker. Never rejects: an aborted call resolves to `failed`. */
 export type Aside = (
   call: HeavyCall,
   head: HeadContext,

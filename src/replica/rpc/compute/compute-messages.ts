@@ -1,6 +1,6 @@
 /**
- * Messages between answer threads, the queue of heavy calls and the compute threads of one replica. A call
- * travels with the head of its body, so that it is answered in the same view wherever it runs.
+ * Messages between a replica's RPC threads, its compute queue and its compute workers. Each call carries the
+ * head of its request, so that it reads the same block wherever it runs.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ClientKey } from '#lib/fairness/room.ts'
@@ -10,40 +10,46 @@ import type { Call } from '#rpc/envelope.ts'
 import type { Need, Supplied } from '#replica/rpc/state-fetch/need.ts'
 import type { Cursor, Paging } from '#replica/rpc/view/result-page.ts'
 
-/** A call that was set aside. With `paging` its result may come in pages. */
+/** An offloaded call. If `paging` is set, its result may be split into pages. */
 export type HeavyCall = Call & { readonly paging?: Paging }
 
-/** The outcome of a call that was set aside. */
+/** The outcome of an offloaded call. */
 export type AsideOutcome =
-  /** With `next` the item is a page, and more follow. With `spool` the result is in that file. */
+  /** If `next` is set, the item is a page and more follow. If `spool` is set, the result is in that file. */
   | { readonly kind: 'answered'; readonly item: AnswerItem; readonly next?: Cursor; readonly spool?: string }
-  /** It asks for this block, which is announced and not served yet. */
+  /** The call needs this block, which is announced but not served yet. */
   | { readonly kind: 'tooLow'; readonly number: number }
-  /** Its head was reorganised away meanwhile. */
+  /** A reorg has removed the call's head. */
   | { readonly kind: 'notHeld' }
-  /** Too many wait already, or it has waited too long. */
+  /** The queue is full, or the call timed out in it. */
   | { readonly kind: 'full' }
-  /** The thread that ran it ended, twice. */
+  /** The worker that ran the call exited, on both attempts. */
   | { readonly kind: 'failed' }
 
-/** From this length on, the compute thread encodes a text as bytes, because it has time to spare. */
+/** Responses of at least this length are encoded to bytes on the compute worker, which has time to spare. */
 const LONG_TEXT_CHARACTERS = 16_384
 
-/** A long text as bytes. They reach the client without a further copy, and an answer thread spends no time on them. */
+/**
+ * Encodes a long response to bytes, so that it reaches the caller without another copy or work on the RPC
+ * thread.
+ */
 export function withLongBytes(item: AnswerItem): AnswerItem {
   return item.kind === 'answered' && item.json.length >= LONG_TEXT_CHARACTERS
     ? { kind: 'encoded', parts: [utf8(item.json)] }
     : item
 }
 
-/** The memory of an outcome that only this thread reads. It goes to the next thread without a copy. */
+/**
+ * Lists the buffers of an outcome for zero-copy transfer to another thread. This thread must own them
+ * exclusively.
+ */
 export function buffersOf(outcome: AsideOutcome): readonly ArrayBuffer[] {
   if (outcome.kind !== 'answered' || outcome.item.kind !== 'encoded') return []
   const arrays = outcome.item.parts.filter((part) => typeof part !== 'string')
   return [...new Set(arrays.map(({ buffer }) => buffer as ArrayBuffer))]
 }
 
-/** From an answer thread to the queue; ids are the thread's own. */
+/** From an RPC thread to the queue. Ids are local to that thread. */
 export type ComputeAsk =
   | {
       readonly kind: 'run'
@@ -52,14 +58,14 @@ export type ComputeAsk =
       readonly head: HeadContext
       readonly client: ClientKey
     }
-  /** The caller has left. */
+  /** The caller has aborted the request. */
   | { readonly kind: 'cancel'; readonly id: number }
 export interface ComputeReply {
   readonly id: number
   readonly outcome: AsideOutcome
 }
 
-/** From the queue to a compute thread, one at a time; job numbers are the queue's. */
+/** From the queue to a compute worker, one at a time. The queue assigns the job numbers. */
 export interface ComputeOrder {
   readonly job: number
   readonly call: HeavyCall
@@ -71,11 +77,14 @@ export interface ComputeOrder {
 export interface ComputeNews {
   readonly job: number
   readonly outcome: Extract<AsideOutcome, { kind: 'answered' | 'tooLow' | 'notHeld' }>
-  /** The outcome is used only if this need cannot be met. */
+  /** Missing state to fetch before a rerun. The outcome is used only if that fails. */
   readonly need?: Need
 }
 
-/** Holds the number of the job to cancel. The queue writes it, and a running compute thread reads it. */
+/**
+ * Size of the shared cell that holds the number of the job to cancel. The queue writes it, and the worker
+ * polls it.
+ */
 export const CANCELLED_BYTES = 4
 
 export interface Cancelled {
@@ -83,6 +92,10 @@ export interface Cancelled {
   set(job: number): void
 }
 
+/**
+ * Wraps a shared buffer of `CANCELLED_BYTES` bytes as the flag with which the queue cancels a worker's
+ * running job.
+ */
 export function createCancelled(buffer: SharedArrayBuffer): Cancelled {
   const cell = new Int32Array(buffer)
   return { is: (job) => Atomics.load(cell, 0) === job, set: (job) => void Atomics.store(cell, 0, job) }

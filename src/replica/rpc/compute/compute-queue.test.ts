@@ -27,7 +27,7 @@ function call(id: number, method = 'eth_call'): Call {
   return { idText: String(id), method, params: [], requestText: '{}', notification: false }
 }
 
-/** Two ends of a mailbox that deliver at once. */
+/** The two ends of a mailbox that delivers synchronously. */
 function pair<A, B>(): [Mailbox<A, B>, Mailbox<B, A>] {
   let left: (message: B) => void = () => {}
   let right: (message: A) => void = () => {}
@@ -56,7 +56,7 @@ function world() {
       killed: 0,
       ids: () => orders.map((order) => order.call.idText),
       remove: () => {},
-      /** Finishes the last order. */
+      /** Finishes the most recent job. */
       finish(json = 'done') {
         const { job } = orders.at(-1) as ComputeOrder
         theirs.post({ job, outcome: { kind: 'answered', item: { kind: 'answered', json } } })
@@ -70,7 +70,7 @@ function world() {
 
 const forEver = new AbortController()
 
-test('calls are run in the order in which they were set aside, one at a time for each compute thread', async () => {
+test('the compute queue runs calls in FIFO order, one at a time per worker', async () => {
   const { answerer, computer } = world()
   const [a, b, c] = [answerer(), answerer(), computer()]
   const first = a.aside(call(1), HEAD, forEver)
@@ -87,10 +87,10 @@ test('calls are run in the order in which they were set aside, one at a time for
   )
 })
 
-test('over its limit the queue refuses at once, and takes again when there is room', async () => {
+test('a full compute queue rejects immediately, and accepts again once it has capacity', async () => {
   const { answerer, computer } = world()
   const [a, c] = [answerer(), computer()]
-  const max = replicaRpcLimits.computeQueueMax.value * 0.8 // of one client
+  const max = replicaRpcLimits.computeQueueMax.value * 0.8 // one caller's share
   const taken = Array.from({ length: max + 1 }, (_, i) => a.aside(call(i), HEAD, forEver))
   assert.deepEqual(await a.aside(call(999), HEAD, forEver), { kind: 'full' })
   c.finish()
@@ -99,7 +99,7 @@ test('over its limit the queue refuses at once, and takes again when there is ro
   for (const one of [...taken, late]) assert.equal((await one).kind, 'answered')
 })
 
-test('a client that floods the queue leaves another one a place, and every second turn', () => {
+test('a caller that floods the queue leaves another caller a slot and every second turn', () => {
   const { answerer, computer } = world()
   const [a, c] = [answerer(), computer()]
   const { signal } = forEver
@@ -109,7 +109,7 @@ test('a client that floods the queue leaves another one a place, and every secon
   assert.deepEqual(c.ids(), ['1', '2', '901', '3', '902', '4'])
 })
 
-test('methods take turns: a crowd of calls to one does not keep the others waiting', () => {
+test('methods are scheduled round-robin, so a flood of one does not starve the others', () => {
   const { answerer, computer } = world()
   const [a, c] = [answerer(), computer()]
   for (let i = 1; i <= 4; i++) void a.aside(call(i), HEAD, forEver)
@@ -119,7 +119,7 @@ test('methods take turns: a crowd of calls to one does not keep the others waiti
   assert.deepEqual(c.ids(), ['1', '5', '7', '2', '6', '3', '4'])
 })
 
-test('a call waits longer than one may run, up to a limit', async () => {
+test('a call may queue for longer than the call timeout, up to a limit', async () => {
   const { clock, answerer, computer } = world()
   const [a, c] = [answerer(), computer()]
   const running = a.aside(call(1), HEAD, forEver)
@@ -133,7 +133,7 @@ test('a call waits longer than one may run, up to a limit', async () => {
   assert.deepEqual(c.ids(), ['1'])
 })
 
-test('what nobody waits for any more is taken out, or told to stop', async () => {
+test('an aborted call is dequeued, or cancelled if it is running', async () => {
   const { answerer, computer } = world()
   const [a, c] = [answerer(), computer()]
   const [one, two] = [new AbortController(), new AbortController()]
@@ -147,7 +147,7 @@ test('what nobody waits for any more is taken out, or told to stop', async () =>
   assert.deepEqual(c.ids(), ['1'])
 })
 
-test('an answer thread that ends takes its calls with it and no others', async () => {
+test('removing an RPC thread cancels its calls and no others', async () => {
   const { answerer, computer } = world()
   const [a, b, c] = [answerer(), answerer(), computer()]
   void a.aside(call(1), HEAD, forEver)
@@ -161,7 +161,7 @@ test('an answer thread that ends takes its calls with it and no others', async (
   assert.equal((await other).kind, 'answered')
 })
 
-test('a call whose compute thread ends under it is run once more, and then fails', async () => {
+test('a call whose worker exits is retried once, then fails', async () => {
   const { answerer, computer } = world()
   const a = answerer()
   const lost = computer()
@@ -178,7 +178,7 @@ test('a call whose compute thread ends under it is run once more, and then fails
   assert.deepEqual(await twice, { kind: 'failed' })
 })
 
-test('a compute thread that does not come back is ended', async () => {
+test('an unresponsive compute worker is killed', async () => {
   const { clock, answerer, computer } = world()
   const [a, c] = [answerer(), computer()]
   const stuck = a.aside(call(1), HEAD, forEver)
@@ -192,7 +192,7 @@ test('a compute thread that does not come back is ended', async () => {
   assert.equal((await stuck).kind, 'answered')
 })
 
-test('a full queue takes the next page of an answer that has begun', async () => {
+test('a full queue still accepts the next page of a started response', async () => {
   const { answerer, computer } = world()
   const [a, c] = [answerer(), computer()]
   for (let i = 0; i < replicaRpcLimits.computeQueueMax.value; i++) void a.aside(call(i), HEAD, forEver)

@@ -1,9 +1,11 @@
 /**
- * Stands between answer threads, which set heavy calls aside, and compute threads, which run one at a time each. Clients take turns, and so
- * do the methods of one client, so that a crowd of calls does not keep others waiting. Within a method the first call is served first.
- * The number of waiting calls and
- * their time are limited. A call whose thread ends under it is run once more. A cancelled call leaves the queue, or is told to stop. A thread
- * that does not come back in time is ended from outside. A trace that misses state keeps its place while that is fetched, and runs again.
+ * The compute queue: schedules heavy calls from the RPC threads onto the compute workers, one call per worker
+ * at a time.
+ *
+ * Scheduling is round-robin over callers, then over each caller's methods, and FIFO within a method, so that
+ * a flood of calls cannot starve others. Queue length and wait time are bounded. A call whose worker exits is
+ * retried once. A cancelled call is dequeued or signalled to stop, and a worker that overruns its deadline is
+ * killed. A trace that misses state keeps its queue slot while the state is fetched, then runs again.
  */
 import { type ClientKey, Room } from '#lib/fairness/room.ts'
 import type { Clock, Timer } from '#io/clock.ts'
@@ -33,16 +35,16 @@ export const OVERRUN_MAX_MS = 2_000
 const JOBS = 2 ** 31
 
 export interface ComputeQueue {
-  /** Returns a function that removes the answer thread and all its pending calls. */
+  /** Registers an RPC thread. Returns a function that removes it and cancels its pending calls. */
   addAnswerer(answerer: Mailbox<ComputeReply, ComputeAsk>): () => void
-  /** Returns a function that removes the compute thread after it has ended. */
+  /** Registers a compute worker. Returns a function to call after the worker has exited. */
   addComputer(computer: Computing): () => void
 }
 
 export interface Computing {
   readonly box: Mailbox<ComputeOrder, ComputeNews>
   readonly cancelled: Cancelled
-  /** Ends it from outside. */
+  /** Terminates the worker thread. */
   kill(): void
 }
 
@@ -63,16 +65,20 @@ export interface ComputeQueueParts {
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
-  /** Makes the supply of one call; undefined if no state can be fetched. */
+  /** Creates the state supplier for one call. Undefined if this replica cannot fetch missing state. */
   readonly supply?: (() => Supply) | undefined
 }
 
+/**
+ * Creates an empty compute queue. A worker is killed if a call overruns `callTimeMaxMs` by more than a grace
+ * period.
+ */
 export function createComputeQueue(
   options: { readonly callTimeMaxMs: number },
   { clock, log, meter, supply }: ComputeQueueParts,
 ): ComputeQueue {
   const metrics = declareMetrics(meter)
-  /** The client of the first job has the next turn. */
+  /** The caller of the first job has the next turn. */
   let waiting: Job[] = []
   const room = new Room(WAITING_MAX)
   const running = new Map<Computing, Job>()
@@ -121,7 +127,7 @@ export function createComputeQueue(
       job.runs++
       job.timer?.cancel()
       job.timer = clock.after(options.callTimeMaxMs + OVERRUN_MAX_MS, () => {
-        log.warn('a heavy call does not end: its thread is ended', { method: job.call.method })
+        log.warn('heavy call overran its timeout, terminating compute worker', { method: job.call.method })
         computer.kill()
       })
       const supplied = supply && (job.supplied ?? ({ kind: 'nothing' } as const))
@@ -150,7 +156,7 @@ export function createComputeQueue(
       job.timer?.cancel()
       metrics.calls.add(1, { outcome: 'cancelled' })
     }
-    // A running job returns by itself once it sees this number.
+    // A running job stops by itself once it sees its number in the flag.
     for (const [computer, job] of running) if (which(job)) computer.cancelled.set(job.number)
     metrics.queued.set(waiting.length)
   }
@@ -161,7 +167,7 @@ export function createComputeQueue(
         const { id } = ask
         if (ask.kind === 'cancel') return cancel((job) => job.isOf(answerer, id))
         const settle = (outcome: AsideOutcome): void => answerer.post({ id, outcome }, buffersOf(outcome))
-        // Refusing a later page would cut an answer that has begun.
+        // Rejecting a later page would truncate a response that has already started.
         if (ask.call.paging?.from === undefined && !room.admits(ask.client)) {
           metrics.calls.add(1, OUTCOME_LABELS.full)
           return settle({ kind: 'full' })

@@ -1,7 +1,7 @@
 /**
- * A compute thread. It runs the heavy calls that answer threads set aside, one at a time. Each call runs at
- * the head of its body, with the full gas and time limits. The thread has no socket, and a lower priority
- * than the threads that have one.
+ * A compute worker: runs the heavy calls that RPC threads offload, one at a time. Each call runs at the head
+ * of its request, with the full gas and time limits. The worker has no socket, and runs at a lower priority
+ * than the threads that do.
  */
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import type { Clock } from '#io/clock.ts'
@@ -37,18 +37,19 @@ import { emptiedWhenStale } from '#replica/rpc/view/frame-trust.ts'
 /** Size of a compute thread's LRU cache of per-block results. The fees of 1,024 blocks take 5 MB. */
 const RESULT_CACHE_BYTES = 16_000_000
 /**
- * A low priority is not enough: Linux may leave a running thread on its core until the next tick, up to 4 ms. A light
- * read needs a core four times on its way. So a heavy call gives way after each turn.
+ * A heavy call yields the CPU after each time slice of this length. Low priority alone is not enough: Linux
+ * may leave a running thread on its core until the next tick, up to 4 ms, and a light read must be scheduled
+ * four times.
  */
 const TURN_MS = 0.5
 
 export interface ComputerParts {
-  /** Called at the first order: calls come only once there is a store. */
+  /** Called on the first job. Jobs arrive only once the store exists. */
   readonly openStore: () => Store
   readonly board: Board
-  /** As in ServingParts. */
+  /** See `RpcServiceDeps`. */
   readonly config: ChainConfig | undefined
-  /** See AnswerContext. */
+  /** See `RpcContext`. */
   readonly missed?: AnswerContext['missed']
   readonly spools?: AnswerContext['spools']
   readonly clock: Clock
@@ -56,12 +57,16 @@ export interface ComputerParts {
   readonly meter: Meter
   readonly cancelled: Cancelled
   readonly queue: Mailbox<ComputeNews, ComputeOrder>
-  /** Offers the core to other threads for a moment. */
+  /** Briefly yields the CPU to other threads. */
   readonly giveWay?: () => void
   /** Overrides the handlers of the method table. */
   readonly methods?: Methods
 }
 
+/**
+ * Starts processing jobs from the compute queue on the current thread. Each job runs synchronously, and its
+ * outcome is posted back to the queue.
+ */
 export function startComputer(options: CallOptions, parts: ComputerParts): void {
   const { board, clock, cancelled, log, queue } = parts
   const config = storedConfig(parts.config, () => store, board)
@@ -97,9 +102,9 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
         },
       }
       const ran = runCall(call, context, methods, log)
-      assert(!(ran instanceof TooHeavy), 'a call that may run to its end is not too heavy')
+      assert(!(ran instanceof TooHeavy), 'a call on a compute worker is never offloaded again')
       if (ran instanceof NotHereYet) return post({ kind: 'tooLow', number: ran.number })
-      // A call that began in an answer thread found its state there: meanwhile its block has fallen below the horizon.
+      // A call that started on an RPC thread found its state there, so that state was pruned in the meantime.
       const hasState = !view.snapshot.hasHoles
       if (hasState && ran.isBelowHorizon && methods.get(call.method)?.lane !== 'compute')
         throw new HeadGone(head.head)

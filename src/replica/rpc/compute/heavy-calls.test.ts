@@ -1,4 +1,7 @@
-/** Calls that need more than their time in an answer thread, from the answerer through the queue to a computer, all in one thread. */
+/**
+ * Tests the offloading of heavy calls, from the RPC handler through the queue to a compute worker, all on one
+ * thread.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/core.ts'
@@ -51,7 +54,7 @@ function ticking(): Clock {
   return { ...clock, nowMs: () => (nowMs += 0.25) }
 }
 
-/** Two ends of a mailbox; each message is a turn of its own. */
+/** The two ends of a mailbox that delivers each message in a separate event loop turn. */
 function pair<A, B>(): [Mailbox<A, B>, Mailbox<B, A>] {
   let left: (message: B) => void = () => {}
   let right: (message: A) => void = () => {}
@@ -61,7 +64,10 @@ function pair<A, B>(): [Mailbox<A, B>, Mailbox<B, A>] {
   ]
 }
 
-/** A replica whose answerer sets aside what a computer then runs, or what the test answers. `traces` is of lane `compute`. */
+/**
+ * A replica whose offloaded calls go to a compute worker, or to the test's stub. `traces` is a compute-only
+ * method.
+ */
 function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => null, isShort = () => false) {
   const methods: Methods = new Map([
     ...createMethods('test'),
@@ -119,7 +125,7 @@ function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => n
     const answers = texts.map((text) => JSON.parse(text) as { result?: string; error?: { code: number } })
     return { ...answer, answers, numbers: answers.map(({ result }) => Number(result)) }
   }
-  /** One call by itself: its result may be long. */
+  /** Sends a single call outside a batch, so that its result may be paged. */
   const askOne = async (method: string) => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [] }))
     const answer = await answerer.answer(body, { signal: new AbortController().signal })
@@ -129,7 +135,7 @@ function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => n
   return { add, ask, askOne, answerer, board, meter, chain, write, gaveWay }
 }
 
-test('a batch gathers no more long results while memory is short', async () => {
+test('a batch stops collecting large results under memory pressure', async () => {
   let traced = 0
   const { answerer } = replica(
     undefined,
@@ -142,16 +148,16 @@ test('a batch gathers no more long results while memory is short', async () => {
   assert.deepEqual([answer.items.map(({ kind }) => kind), traced], [['retry', 'retry', 'retry'], 1])
 })
 
-test('a heavy call offers its core to other threads again and again', async () => {
+test('a heavy call yields the CPU repeatedly', async () => {
   const { add, ask, gaveWay } = replica()
   add()
   assert.deepEqual((await ask(HEAVY)).numbers, [1])
   assert.ok(gaveWay.times > 1)
 })
 
-test('a batch of light and heavy calls is answered in its order, at one block, whatever comes meanwhile', async () => {
+test('a batch of light and heavy calls keeps its order and reads one block despite new commits', async () => {
   const { add, ask, meter } = replica((real) => async (call, head, signal) => {
-    add() // while the call is on its way
+    add() // while the call is in flight
     return real(call, head, signal)
   })
   add()
@@ -162,7 +168,7 @@ test('a batch of light and heavy calls is answered in its order, at one block, w
   assert.match(meter.render(), /drover_replica_calls_total\{method="eth_call"\} 4/)
 })
 
-test('a compute thread hands a long text over as bytes, and a short one as it is', async () => {
+test('a compute worker returns long responses as bytes and short ones as text', async () => {
   const text = 'é'.repeat(20_000)
   for (const [result, kind] of [
     [text, 'encoded'],
@@ -177,13 +183,13 @@ test('a compute thread hands a long text over as bytes, and a short one as it is
   }
 })
 
-test('a light call is not set aside', async () => {
+test('a light call is not offloaded', async () => {
   const { add, ask } = replica(() => () => assert.fail('it had time enough'))
   add()
   assert.deepEqual((await ask(LIGHT)).numbers, [1])
 })
 
-test('a body whose head was reorganised away while a call was aside begins anew, at the new head', async () => {
+test('a batch restarts at the new head if a reorg removes its head during an offloaded call', async () => {
   let reorgs = 0
   const { add, ask, chain, write } = replica((real) => async (call, head, signal) => {
     if (reorgs++ === 0) {
@@ -202,7 +208,7 @@ test('a body whose head was reorganised away while a call was aside begins anew,
   assert.equal(reorgs, 2)
 })
 
-test('what was refused aside is refused in its place: try again where too many wait, an error where it failed twice', async () => {
+test('an offloaded call gets a retryable error if the queue is full, and an internal error if it failed twice', async () => {
   const outcomes: AsideOutcome[] = [{ kind: 'full' }, { kind: 'failed' }]
   const { add, ask } = replica(() => async () => outcomes.shift() as AsideOutcome)
   add()
@@ -217,7 +223,7 @@ test('what was refused aside is refused in its place: try again where too many w
   )
 })
 
-test('a method of lane `compute` starts aside: its answer thread runs nothing of it', async () => {
+test('a compute-only method is offloaded without running on the RPC thread', async () => {
   let runs = 0
   let asides = 0
   const count = (real: Aside): Aside => {
@@ -238,7 +244,7 @@ test('a method of lane `compute` starts aside: its answer thread runs nothing of
   assert.deepEqual([runs, asides], [1, 1])
 })
 
-test('the answers of heavy calls count towards the length of their batch', async () => {
+test('offloaded results count towards the batch response limit', async () => {
   const half = 'x'.repeat(replicaRpcLimits.responseCharactersMax.value / 2)
   const { add, ask } = replica(undefined, () => half)
   add()
@@ -250,7 +256,7 @@ test('the answers of heavy calls count towards the length of their batch', async
   )
 })
 
-test('a method of lane `compute` waits for an announced block, and is forwarded where a client alone knows', async () => {
+test('a compute-only method waits for an announced block, and is forwarded if it needs an execution client', async () => {
   const { add, ask, board } = replica(undefined, (params, context) => {
     const place = params === 'pending' ? ({ kind: 'tag', tag: params } as const) : TWO
     return findNumber(context, place) ?? null
@@ -265,7 +271,7 @@ test('a method of lane `compute` waits for an announced block, and is forwarded 
   assert.equal(items[0]?.kind, 'forward')
 })
 
-test('a call that has left its answer thread may be forwarded, unless its state was pruned meanwhile', async () => {
+test('an offloaded call may be forwarded, unless its state was pruned in the meantime', async () => {
   const outcomeOf = async (wanted: Error) => {
     const { items, answers } = await replica(undefined, () => {
       throw wanted
@@ -278,13 +284,13 @@ test('a call that has left its answer thread may be forwarded, unless its state 
 
 const TWO = { kind: 'number', number: 2 } as const
 
-/** Counts to four, a page each. */
+/** Counts to four, one page per number. */
 const inPages: Handler = (_, { paging }) => {
   const n = paging?.from?.['n'] ?? 1
   return new ResultPage(utf8(String(n)), n === 4 ? undefined : { n: n + 1 })
 }
 
-test('a long result leaves in pages, each of which is made when the one before has been taken', async () => {
+test('a large result is streamed in pages, each produced after the previous one is consumed', async () => {
   let made = 0
   const { add, askOne } = replica(undefined, (...call) => {
     made++
@@ -303,7 +309,7 @@ test('a long result leaves in pages, each of which is made when the one before h
   assert.equal(text, '{"jsonrpc":"2.0","id":1,"result":1234}')
 })
 
-test('a long result whose block is reorganised away breaks off: no page is of another block', async () => {
+test('a streamed result is aborted if a reorg removes its block', async () => {
   const { add, askOne, chain, write } = replica(undefined, inPages)
   add()
   const item = await askOne('test_trace')
@@ -314,5 +320,5 @@ test('a long result whose block is reorganised away breaks off: no page is of an
     writer.undo()
     writer.apply(other)
   })
-  await assert.rejects(async () => item.stream.next(), /reorganised away/)
+  await assert.rejects(async () => item.stream.next(), /removed by a reorg/)
 })

@@ -1,4 +1,7 @@
-/** Calls that run in a compute thread for longer than a snapshot may live, over a real store with a trie that moves on meanwhile. */
+/**
+ * Tests calls that outlive a store snapshot on a compute worker, against a real store with a trie that keeps
+ * committing blocks.
+ */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -38,7 +41,7 @@ const WHO = 8
 const LOOKS_PER_SNAPSHOT = 7
 const SNAPSHOT_MS = 500
 
-/** A store on disk with some blocks, and a computer over it, whose clock a test moves. */
+/** An on-disk store with some blocks, and a compute worker whose clock the test controls. */
 function compute() {
   const folder = mkdtempSync(join(tmpdir(), 'drover-long-calls-'))
   const kv = openLmdb({ path: join(folder, 'store'), mode: 'writer', durable: false })
@@ -91,7 +94,7 @@ function compute() {
       queue: { post: (news) => void said.push(news), onMessage: (take) => void orders.push(take) },
     },
   )
-  /** @param steps by which the clock moves at each look */
+  /** @param steps how far the clock advances on each read */
   const run = (method: string, params: readonly unknown[], steps: number) => {
     stepMs = steps
     bound = 0
@@ -119,8 +122,8 @@ function textOf(item: AnswerItem): string {
   return 'json' in item ? item.json : assert.fail(item.kind)
 }
 
-test('a call that outlives its snapshots says what it says within one, while blocks come', async () => {
-  // Two stores with the same blocks, so that neither run finds what the other has kept.
+test('a call returns the same result when its snapshot is renewed while blocks are committed', async () => {
+  // Use two stores with the same blocks, so that neither run benefits from the other's cache.
   const [still, moving] = [compute(), compute()]
   const who = toHex(ADDRESSES[WHO] as Uint8Array)
   const slots = SLOTS.map((slot) => toHex(slot))

@@ -1,4 +1,4 @@
-/** eth_createAccessList. */
+/** eth_createAccessList: computes the EIP-2930 access list of a call, as geth does. */
 import { findAccessList } from '#evm/call/access-list.ts'
 import type { CallContext, CallInput, CallOutcome, CallRunner } from '#evm/call/call.ts'
 import { overrideState } from '#evm/call/overrides.ts'
@@ -30,11 +30,11 @@ export function createAccessList(
       optional<StateOverrides>(stateOverrides, new Map()),
     )
     const { view: own, header, rules } = stateAt(context, where)
-    // geth refuses to move precompiles here, and runs them whatever is overridden.
+    // geth rejects moving precompiles here, and runs them regardless of overrides.
     const overridden = overrideState(own, state, undefined)
     if ('kind' in overridden) throw callFailure(overridden, context)
     const { view } = overridden
-    // Without any fee the sender needs no funds for gas.
+    // If no fee is set, the sender needs no funds for gas.
     const priced = namesFee(call)
       ? fillFees(call, { header, rules, suggestedTip: () => suggestedTip(context) })
       : call
@@ -59,7 +59,7 @@ function namesFee({ gasPrice, maxFeePerGas, maxPriorityFeePerGas, maxFeePerBlobG
   return [gasPrice, maxFeePerGas, maxPriorityFeePerGas, maxFeePerBlobGas].some((fee) => fee !== undefined)
 }
 
-/** geth's message names the transaction that the call would become. */
+/** Formats geth's error message, which includes the hash of the transaction that the call would become. */
 function refusalText(
   { reason, suppliedGas: gas }: Extract<CallOutcome, { kind: 'refused' }>,
   call: CallInput & { readonly nonce: bigint },

@@ -1,7 +1,7 @@
 /**
- * The tips that a block's transactions paid above its base fee. Gas prices and fee histories read a sliding
- * window of the same blocks, so tips are cached by block hash. They are read straight from the rows' bytes,
- * because decoding transactions costs ten times as much.
+ * Extracts the priority fees (tips) that a block's transactions paid. The gas price oracle and eth_feeHistory
+ * read a sliding window of the same blocks, so tips are cached by block hash. They are read directly from the
+ * stored bytes, because decoding the transactions costs ten times as much.
  */
 import { tipOf } from '#rpc/encode/transaction-bytes.ts'
 import { type AnswerContext, headerAt } from '#replica/rpc/view/answer-context.ts'
@@ -10,9 +10,9 @@ import { type AnswerContext, headerAt } from '#replica/rpc/view/answer-context.t
 export type Tip = number | bigint
 
 export interface BlockTips {
-  /** Of all transactions, lowest first. */
+  /** The tips of all transactions, in ascending order. */
   readonly tips: readonly Tip[]
-  /** Cumulative gas of the transactions. */
+  /** Cumulative gas used, in the order of `tips`. */
   readonly gasUpTo: readonly number[]
   /** The lowest meaningful tips, as geth's oracle samples them. */
   readonly samples: readonly Tip[]

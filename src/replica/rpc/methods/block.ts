@@ -1,4 +1,4 @@
-/** Methods about blocks and their receipts. */
+/** JSON-RPC methods that return blocks, headers, uncles and block receipts. */
 import { blobBaseFee } from '#chain/block/fees.ts'
 import type { Header } from '#chain/header/header.ts'
 import { assert } from '#lib/assert.ts'
@@ -67,24 +67,24 @@ export function blockAt(context: AnswerContext, place: BlockPlace): RawBlock | u
  * Memory per transaction: the views of its bytes, hash and sender, and the bloom data cached for its logs.
  */
 const TRANSACTION_VIEWS_BYTES = 1_024
-/** A header, and the texts that receipts share. */
+/** Memory for a header and the JSON fragments that its receipts share. */
 const GROUP_BYTES = 4_096
 
-/** One transaction, with what its group has in common. */
+/** One transaction, with the block data that its storage group shares. */
 export interface OneTransaction {
   readonly raw: Uint8Array
   readonly sender: Uint8Array
   readonly index: number
   readonly block: {
     readonly header: Header
-    /** As they are stored. */
+    /** The block's receipts in their stored encoding. */
     readonly receipts: Uint8Array
     readonly place: ReceiptPlace
     readonly blobGasPrice: bigint | undefined
   }
 }
 
-/** Reads and keeps only the group of transactions that this one is stored with. */
+/** Reads one transaction. Only the storage group that contains it is loaded and cached. */
 export function transactionAt(
   context: AnswerContext,
   number: number,
@@ -102,7 +102,7 @@ export function transactionAt(
     const block = {
       header,
       receipts,
-      place: placeOfReceipts(context, header),
+      receiptContext: placeOfReceipts(context, header),
       blobGasPrice: blobPriceOf(context, header),
     }
     return { senders, transactions, block, heldBytes }
@@ -118,7 +118,7 @@ function missingReceipts(number: number): Error {
   return failed('internal', `the receipts of block ${number} are not in the store`)
 }
 
-/** The receipt of one transaction. The other receipts are not built. */
+/** Encodes the receipt of one transaction without building the block's other receipts. */
 export function receiptOf(context: AnswerContext, one: OneTransaction, hash: Uint8Array): Uint8Array {
   const { raw, sender, index } = one
   const { header, receipts, place, blobGasPrice } = one.block
@@ -127,7 +127,7 @@ export function receiptOf(context: AnswerContext, one: OneTransaction, hash: Uin
   return jsonBytes((out) => writeReceipt(out, place, { raw, hash, sender, index, receipt, blobGasPrice }))
 }
 
-/** All receipts of a block as one list. */
+/** Encodes all receipts of a block as a JSON array. */
 function receiptsOf(context: AnswerContext, number: number): EncodedResult | undefined {
   const { cache, pace, snapshot } = context
   return cache.encoded(`receipts ${snapshot.hashAt(number)}`, () => {
@@ -154,7 +154,7 @@ function placeOfReceipts({ config, snapshot }: AnswerContext, header: Header): R
   return receiptPlace(header, first && receiptFields?.(first))
 }
 
-/** Reads `extra` of a block's receipts by index, and nothing until it is called. */
+/** Returns a lazy reader for the `extra` fields of a block's receipts, by transaction index. */
 export function extraReader(
   { snapshot }: AnswerContext,
   number: number,

@@ -1,5 +1,6 @@
 /**
- * Shared by the methods that run code: the block and state that it sees, its time limit, and error messages.
+ * Helpers shared by the methods that run the EVM: they build the call environment with its overrides, enforce
+ * the timeout, and map failures to geth's errors.
  */
 import type { Header } from '#chain/header/header.ts'
 import type { CallContext, CallOutcome } from '#evm/call/call.ts'
@@ -22,15 +23,16 @@ import {
 export interface Pretended {
   readonly state: StateOverrides
   readonly block: HeaderOverrides
-  /** Whether a block counts as one of proof of stake. */
+  /** Whether a block counts as post-merge. */
   readonly merges: (header: Header) => boolean
 }
 
+/** Returns eth_call's rule: a block is post-merge if its difficulty is zero or `prevRandao` is overridden. */
 export function mergesAsInCalls({ prevRandao }: HeaderOverrides): Pretended['merges'] {
   return ({ difficulty }) => difficulty === 0n || prevRandao !== undefined
 }
 
-/** The block's own environment and state, or what the overrides make of them. */
+/** Builds the EVM context for a call at a block, applying any state and block overrides. */
 export function callContext(
   context: AnswerContext,
   { view, header, rules: ownRules }: StatePlace,
@@ -46,7 +48,7 @@ export function callContext(
   const timestamp = block.timestamp ?? header.timestamp
   const merged = merges(header)
   const rules = context.config.pretendedRules({ number, timestamp, merged })
-  // geth asks for this one by number and time alone.
+  // geth decides this by block number and timestamp alone.
   const isTransactionCapped = isCapped(context.config.pretendedRules({ number, timestamp, merged: true }))
   const environment = overrideEnvironment(environmentOf(header, rules, 'call'), block)
   const overridden = overrideState(view, state, environment)
@@ -55,7 +57,7 @@ export function callContext(
   return { ...at, rules, environment: { ...environment, precompiles }, view: over, isTransactionCapped }
 }
 
-/** geth has its own error message for code that times out. */
+/** Wraps `context.pace` so that a timeout fails with geth's "execution aborted" error. */
 export function paceOfCode({ pace, timeMaxMs }: AnswerContext): Pace {
   return () => {
     try {
@@ -67,6 +69,9 @@ export function paceOfCode({ pace, timeMaxMs }: AnswerContext): Pace {
   }
 }
 
+/**
+ * Converts a failed call into the error to throw: geth's JSON-RPC error, or a forward if state is missing.
+ */
 export function callFailure(
   outcome: Exclude<CallOutcome, { kind: 'returned' }>,
   context: AnswerContext,

@@ -1,4 +1,4 @@
-/** eth_call and eth_estimateGas. */
+/** Handlers for eth_call and eth_estimateGas. */
 import type { Header } from '#chain/header/header.ts'
 import type { CallContext, CallInput, CallRunner } from '#evm/call/call.ts'
 import { estimateGas } from '#evm/call/estimate-gas.ts'
@@ -32,8 +32,7 @@ export function callMethods(caller: CallRunner) {
     },
     eth_estimateGas: (params, context) => {
       const [call, where, state, block] = readParams(params, ...CALL)
-      // Like geth, which builds a header from the overrides here: a block without difficulty is proof of
-      // stake.
+      // geth builds a header from the overrides here, and treats a block with zero difficulty as post-merge.
       const merges = ({ difficulty }: Header): boolean =>
         (difficulty === 0n ? 0n : (block.difficulty ?? difficulty)) === 0n
       const at = callContext(context, stateAt(context, where), { state, block, merges })
@@ -42,12 +41,16 @@ export function callMethods(caller: CallRunner) {
   } satisfies Handlers
 }
 
-/** geth checks overrides of precompiles here too, but estimates without them. */
+/** Drops precompile overrides: geth validates them here too, but estimates without them. */
 function withOwnPrecompiles(at: CallContext): CallContext {
   return at.environment ? { ...at, environment: { ...at.environment, precompiles: [] } } : at
 }
 
-/** @throws RpcFailure in geth's words; ForwardWanted if the state is not here */
+/**
+ * Estimates the gas limit of a call.
+ *
+ * @throws RpcFailure with geth's message; ForwardRequired if the state is not local
+ */
 export function estimatedGas(
   caller: CallRunner,
   { call, at }: { readonly call: CallInput; readonly at: CallContext },

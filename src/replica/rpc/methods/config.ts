@@ -1,4 +1,4 @@
-/** eth_config (EIP-7910): the rules of the chain's current, next and last fork, as this node knows them. */
+/** eth_config (EIP-7910): returns the configuration of the chain's current, next and last known fork. */
 import { forkId } from '#chain/fork/fork-id.ts'
 import type { Header } from '#chain/header/header.ts'
 import { isActive, type Rules, type TimeFork } from '#chain/fork/rules.ts'

@@ -31,7 +31,7 @@ interface Page {
   readonly more: boolean
 }
 
-/** @param base the block that the store begins at, without a state */
+/** @param base the start block of a partial-state store */
 function replica(base?: Frame) {
   const builder = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
@@ -88,7 +88,7 @@ function replica(base?: Frame) {
 const short = ({ logs }: Page): string =>
   logs.map((log) => `${log.removed ? '-' : '+'}${Number(log.blockNumber)}.${Number(log.logIndex)}`).join(' ')
 
-test('a reader of pages ends with the logs of the chain, whatever is reorganised between its pages', () => {
+test('drover_getLogs converges on the canonical logs despite reorgs between pages', () => {
   for (let seed = 0; seed < 20; seed++) {
     const prng = createPrng(seed)
     const { chain, add, undo, page } = replica()
@@ -112,7 +112,7 @@ test('a reader of pages ends with the logs of the chain, whatever is reorganised
   }
 })
 
-test('pages go on behind a notification in the middle of a reorganisation, until its blocks are dropped', () => {
+test('drover_getLogs resumes from a mid-reorg subscription cursor until its blocks are pruned', () => {
   const { add, undo, page, store } = replica()
   const [, block, left] = [add(logs(1)), add(logs(2)), add(logs(1))]
   undo(2)
@@ -130,7 +130,7 @@ test('pages go on behind a notification in the middle of a reorganisation, until
   assert.throws(() => page({}, cursorText(cursor)), /finalized block 0/)
 })
 
-test('pages of storage have the slots of their block, also those that were deleted later or on another branch', () => {
+test('drover_getStorageRange returns the slots of its block, including ones deleted later or on another branch', () => {
   const prng = createPrng('slots')
   const { add, undo, range, store } = replica()
   const values = Array<number>(12).fill(0)
@@ -159,23 +159,23 @@ test('pages of storage have the slots of their block, also those that were delet
     }
     assert.deepEqual(got, wanted)
   }
-  assert.throws(() => range(null, '0x0'), /the limit is from 1/)
+  assert.throws(() => range(null, '0x0'), /limit must be between 1/)
   store.commit((writer) => void writer.pruneHistory(37, 1_000))
   assert.throws(() => range(null, null, blocks.at(-1)?.hash), { name: 'ForwardWanted' })
 })
 
-test('a cursor inside the block that a replica began at is refused, and one behind it is served', () => {
+test('drover_getLogs rejects a cursor inside the start block, and accepts one after it', () => {
   const whole = replica()
   whole.add(logs(3))
   const joined = replica(whole.chain[0])
   assert.throws(
     () => joined.page({ toBlock: '0xffffffff' }, whole.page({}, null, '0x1').cursor),
-    /has the logs from block/,
+    /has logs only from block/,
   )
   assert.equal(short(joined.page({ toBlock: '0xffffffff' }, whole.page({}).cursor)), '')
 })
 
-test('a copied block has its logs, and its Parity traces are refused without a call to try again', () => {
+test('a backfilled block serves logs, and rejects Parity traces with a non-retryable error', () => {
   const whole = replica()
   whole.add(logs(1))
   whole.add(logs(2))

@@ -1,4 +1,4 @@
-/** Drover's own methods, for questions that no standard method answers. */
+/** Handlers for the drover_* namespace, which exposes data that no standard method returns. */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { bigintFrom, toHex } from '#lib/bytes.ts'
@@ -37,7 +37,7 @@ export const droverMethods = {
       const range = `${snapshot.historyFrom + 1} to ${head.head.number}`
       throw failed(
         'server',
-        `the changes of block ${number} are not kept: this replica has those of blocks ${range}`,
+        `the changes of block ${number} are not available: this replica has them for blocks ${range}`,
       )
     }
     const keys = snapshot.changedBy(number)
@@ -56,7 +56,7 @@ function refJson({ number, hash }: BlockRef): { readonly number: Json; readonly 
   return { number: quantityText(number), hash }
 }
 
-/** Null for an account that the block deleted; zero for a slot. */
+/** Reads the new values of the changed keys. A deleted account is null, and a deleted slot is zero. */
 function valuesAfter({ accounts, slots }: ChangedKeys, view: StateView, pace: Pace) {
   const record = new Uint8Array(ACCOUNT_BYTES)
   const account = (address: Uint8Array): Json => {

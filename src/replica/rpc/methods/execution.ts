@@ -1,4 +1,4 @@
-/** The methods that run code. They share one EVM for single calls. */
+/** Assembles the methods that run the EVM. Those that run a single call share one EVM instance. */
 import { createCallRunner } from '#evm/call/call.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import type { AnswerContext } from '#replica/rpc/view/answer-context.ts'

@@ -1,6 +1,6 @@
 /**
- * eth_feeHistory, as geth answers it (eth/gasprice/feehistory.go). Each block's values are cached, so a long
- * history costs little.
+ * eth_feeHistory, following geth's eth/gasprice/feehistory.go. Values are cached per block, so a long history
+ * is cheap.
  */
 import { blobBaseFee } from '#chain/block/fees.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
@@ -71,17 +71,17 @@ function feeHistory(params: unknown, context: AnswerContext): Json | EncodedResu
   return new EncodedResult(utf8(`{${members.join()}}`))
 }
 
-/** What an answer says about some successive blocks: the items of its lists, as JSON text. */
+/** The fee history of a run of consecutive blocks: the items of each result array, as JSON text. */
 interface Stretch {
   readonly lists: Readonly<
     Record<'reward' | 'baseFeePerGas' | 'gasUsedRatio' | 'baseFeePerBlobGas' | 'blobGasUsedRatio', string>
   >
   readonly heldBytes: number
 }
-/** Stretches begin at multiples of this, so that later histories find them too. */
+/** Segments are aligned to multiples of this, so that later queries can reuse them. */
 const STRETCH_BLOCKS = 32
 
-/** A stretch is kept by the hash of its last block, which depends on all blocks before it. */
+/** Returns a segment, cached under the hash of its last block, which commits to all earlier blocks. */
 function stretchAt(
   context: AnswerContext,
   { from, to }: { readonly from: number; readonly to: number },
@@ -112,7 +112,7 @@ function itemsText(items: readonly Json[]): string {
   return JSON.stringify(items).slice(1, -1)
 }
 
-/** The values from one header, in the form of the answer. */
+/** The values from one header, formatted for the response. */
 interface BlockFees {
   readonly baseFee: string
   readonly gasUsed: number
@@ -146,7 +146,7 @@ function feesAt(context: AnswerContext, number: number): BlockFees {
   return cache.get(`fees ${snapshot.hashAt(number)}`, make) as BlockFees
 }
 
-/** The tips at the wanted percentiles of the block's gas. */
+/** Returns the tips at the given percentiles, weighted by gas used. */
 function rewards(
   context: AnswerContext,
   { number, gasUsed }: { readonly number: number; readonly gasUsed: number },
@@ -163,10 +163,11 @@ function rewards(
 }
 
 /**
- * math.HexOrDecimal64: a number, or a text in hex or decimal, of 64 bits. The result is capped at BLOCKS_MAX.
+ * Parses Go's math.HexOrDecimal64: a 64-bit number, or a hex or decimal string. The result is capped at
+ * BLOCKS_MAX.
  */
 function blockCount(value: unknown, index: number): number {
-  // As it is written, escapes and all.
+  // Use the JSON text as written, including escapes.
   const written = JSON.stringify(value)
   const text = typeof value === 'string' ? written.slice(1, -1) : written
   if (text === '') return 0
@@ -177,7 +178,7 @@ function blockCount(value: unknown, index: number): number {
 }
 const UINT64_MAX = 2n ** 64n - 1n
 
-/** Leading zeros count for nothing; without them no number of 64 bits has more than 20 characters. */
+/** Parses an integer, ignoring leading zeros. Without them, no 64-bit number exceeds 20 characters. */
 function bigintOf(text: string): bigint | undefined {
   const short = text.replace(/^(0[xX])?0*(?=.)/, (prefix) => (/x/i.test(prefix) ? '0x' : ''))
   return short.length > 20 ? undefined : BigInt(short)
@@ -204,7 +205,7 @@ function checkPercentiles(wanted: readonly number[]): void {
   }
 }
 
-/** Go's %f: no exponent, however large. */
+/** Formats like Go's %f, which never uses an exponent. */
 function fixed(number: number): string {
   return Math.abs(number) < 1e21 ? number.toFixed(6) : `${BigInt(number)}.000000`
 }

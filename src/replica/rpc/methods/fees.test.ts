@@ -61,7 +61,7 @@ function transactionOf({ isLegacy, price: most, tip }: Paying, nonce: number) {
   return decodeTransaction(encodeTransaction(fields))
 }
 
-/** From whole transactions and receipts, as geth does it. */
+/** Reference implementation: computes rewards from decoded transactions and receipts, as geth does. */
 function rewardsOf(snapshot: Snapshot, number: number): string[] {
   const block = snapshot.block(number)
   const receipts = snapshot.receipts(number)
@@ -85,7 +85,7 @@ interface History {
   readonly oldestBlock: string
   readonly reward: readonly (readonly string[])[]
   readonly gasUsedRatio: readonly number[]
-  /** One more than there are blocks. */
+  /** Has one entry more than there are blocks. */
   readonly baseFeePerGas: readonly string[]
 }
 
@@ -104,7 +104,7 @@ function contextOf(snapshot: Snapshot, config: ChainConfig): AnswerContext {
   }
 }
 
-test('a fee history read from rows, and one read from what was kept, are those of whole transactions and receipts', () => {
+test('eth_feeHistory matches the reference implementation, both uncached and cached', () => {
   fc.assert(
     fc.property(blocks, (wanted) => {
       const chain = createChainBuilder()
@@ -151,7 +151,7 @@ function longChain(blockCount: number, extra = '') {
   return { snapshot: store.snapshot(), config: chain.genesis.config }
 }
 
-test('a long fee history says of each block what a history of this block alone says, also when parts of it are kept', () => {
+test('a long eth_feeHistory agrees with single-block queries, also when partly cached', () => {
   const { snapshot, config } = longChain(100)
   const ask = (count: number, last: number, percentiles: readonly number[], context: AnswerContext) =>
     feeHistory([count, quantityText(last), percentiles], context)
@@ -182,7 +182,7 @@ test('a long fee history says of each block what a history of this block alone s
   snapshot.release()
 })
 
-test('after a reorg, a fee history has the tips of the new branch', () => {
+test('eth_feeHistory returns the tips of the new branch after a reorg', () => {
   const cache = createResultCache(1e6, createMeterRegistry())
   const rewards = ['', 'x'].map((branch) => {
     const { snapshot, config } = longChain(2, branch)
@@ -193,12 +193,12 @@ test('after a reorg, a fee history has the tips of the new branch', () => {
   assert.deepEqual(rewards, ['0x1,0x2', '0x2,0x3'])
 })
 
-test('a fee history of more than 32 blocks leaves its answer thread at once', () => {
+test('eth_feeHistory over more than 32 blocks is offloaded immediately', () => {
   const { snapshot, config } = longChain(40)
   const leave = (): never => {
     throw new TooHeavy()
   }
-  const context = { ...contextOf(snapshot, config), leave }
+  const context = { ...contextOf(snapshot, config), offloadNow: leave }
   const ask = (count: number) => feeHistory([count, 'latest', []], context)
   assert.doesNotThrow(() => ask(32))
   assert.throws(() => ask(33), TooHeavy)

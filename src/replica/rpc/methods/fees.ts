@@ -16,7 +16,7 @@ const ORACLE = {
   start: 1_000_000n,
 } as const
 
-/** Wei per gas above the base fee, judged by the tips in the newest blocks. */
+/** Suggests a priority fee in wei per gas, based on the tips in recent blocks. */
 export type TipOracle = (context: AnswerContext) => bigint
 
 export function createTipOracle(): TipOracle {
@@ -59,7 +59,10 @@ function suggestTip(context: AnswerContext): bigint {
   return tip > ORACLE.max ? ORACLE.max : tip < min ? min : tip
 }
 
-/** op-geth's oracle: any tip will do, unless the block had no room for its largest transaction once more. */
+/**
+ * op-geth's oracle: any tip suffices, unless the block lacked the capacity for another copy of its largest
+ * transaction.
+ */
 function tipByCapacity(context: AnswerContext, { number, gasUsed, gasLimit }: Header): bigint {
   if (number < context.snapshot.chainFrom) throw prunedHistory(context)
   const largest = (context.snapshot.gasUsed(number) ?? []).reduce((most, gas) => Math.max(most, gas), 0)
@@ -89,7 +92,7 @@ function tipByPercentile(context: AnswerContext): bigint {
   return BigInt(results[Math.floor(((results.length - 1) * ORACLE.percentile) / 100)] as Tip)
 }
 
-/** Base fee of the block after this header's. */
+/** Returns the base fee of the block after `header`. */
 export function nextFee({ config }: AnswerContext, header: Header): bigint {
   const { fork, set } = config.rulesAt(header.number + 1, header.timestamp)
   const beforeLondon =
@@ -99,7 +102,7 @@ export function nextFee({ config }: AnswerContext, header: Header): bigint {
   return fee
 }
 
-/** Blob base fee of the same block; undefined before blobs. */
+/** Returns the blob base fee of the block after `header`, or undefined before blobs are enabled. */
 export function nextBlobFee({ config }: AnswerContext, header: Header): bigint | undefined {
   const rules = config.rulesAt(header.number + 1, header.timestamp)
   return rules.blob && blobBaseFee(nextExcessBlobGas(header, rules, rules.blob), rules.blob)

@@ -1,7 +1,7 @@
 /**
- * eth_fillTransaction: a transaction for a wallet to sign, with all that the user left out. Only a
- * transaction pool knows the next nonce of a sender, and only a client makes commitments to blobs. So a
- * client answers if either is needed.
+ * eth_fillTransaction: fills in the missing fields of a transaction for a wallet to sign. The call is
+ * forwarded if it has no nonce or carries blobs, because only a transaction pool knows the sender's next
+ * nonce, and only an execution client computes blob commitments.
  */
 import type { CallRunner } from '#evm/call/call.ts'
 import { fillFees } from '#evm/fill-fees.ts'
@@ -16,7 +16,7 @@ import { type AnswerContext, ForwardWanted, NO_CLIENT, stateAt } from '#replica/
 import { paceOfCode } from './call-context.ts'
 import { estimatedGas } from './calls.ts'
 
-/** EIP-7594. */
+/** Blob limit per transaction (EIP-7594). */
 const BLOBS_MAX = 6
 
 export function fillTransaction(
@@ -42,7 +42,7 @@ export function fillTransaction(
   }
 }
 
-/** geth's error message for a missing field that has no default. */
+/** Returns geth's error message if a field without a default is missing or invalid. */
 function incompleteness(call: CallObject): string | undefined {
   const { to, input, data, blobVersionedHashes: blobs, authorizationList } = call
   if (input && data && !equalBytes(input, data))

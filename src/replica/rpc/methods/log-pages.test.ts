@@ -17,7 +17,7 @@ const BLOCKS = 6
 const LOGS_EACH = 5
 const DATA_BYTES = 150_000
 
-/** Some blocks are in the index of logs, the others are found by their blooms. */
+/** Some blocks are in the log index, and the others are found by their bloom filters. */
 function chainOfLargeLogs() {
   const chain = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
@@ -48,7 +48,7 @@ function asker(store: Store, chain: ChainBuilder) {
     })
 }
 
-test('the pages of a long result are together what it would be whole', () => {
+test('the pages of eth_getLogs concatenate to the unpaged result', () => {
   const getLogs = chainOfLargeLogs()
   for (const filter of [{}, { address: `0x${Buffer.from(makeAddress(1)).toString('hex')}` }]) {
     const whole = getLogs(filter)
@@ -62,7 +62,7 @@ function inPages(getLogs: ReturnType<typeof asker>, filter: object): Uint8Array 
     assert.ok(page instanceof ResultPage)
     assert.ok(
       page.bytes.length <= PAGE_BYTES_MAX + 2 * DATA_BYTES + 1_000,
-      'a page is full, and at most one log more',
+      'a page exceeds its limit by at most one log',
     )
     pages.push(page.bytes)
     if (page.next === undefined) break
@@ -72,13 +72,13 @@ function inPages(getLogs: ReturnType<typeof asker>, filter: object): Uint8Array 
   return concatBytes(...pages)
 }
 
-test('a short result is one page', () => {
+test('a small eth_getLogs result is a single page', () => {
   const page = chainOfLargeLogs()({ fromBlock: 'latest', address: `0x${'9'.repeat(40)}` }, {})
   assert.ok(page instanceof ResultPage)
   assert.deepEqual([fromUtf8(page.bytes), page.next], ['[]', undefined])
 })
 
-test('one block is answered however many logs it has, by number and by hash, whole and in pages', () => {
+test('eth_getLogs serves a single block regardless of its log count, by number or hash, paged or not', () => {
   const chain = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, chain.genesis)
@@ -102,7 +102,7 @@ test('one block is answered however many logs it has, by number and by hash, who
     })
 })
 
-test('small logs after a large one count with their own length', () => {
+test('small logs after a large one count towards the limit by their own size', () => {
   const chain = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, chain.genesis)

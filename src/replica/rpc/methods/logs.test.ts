@@ -19,9 +19,9 @@ import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 
 /** Used as topics and as addresses. There are few, so that queries match. */
 const VALUES = [1, 2, 3, 4]
-/** So near the end of an epoch of the index that chains cross it. */
+/** Close enough to the end of an index epoch that the test chains cross it. */
 const FIRST_NUMBER = 124
-/** More than a row of the index holds. */
+/** More logs than one index row holds. */
 const MANY = 1_000
 
 const topicOf = (n: number): Uint8Array => new Uint8Array(32).fill(n)
@@ -67,7 +67,7 @@ const query = fc.record<Query>({
   topics: fc.array(fc.array(value, { maxLength: 2 }), { maxLength: 4 }),
 })
 
-test('whatever is in the index and whatever was reorganised, a query gives the logs that reading all of them gives', () => {
+test('eth_getLogs matches a full scan for any index progress and any reorgs', () => {
   fc.assert(
     fc.property(
       fc.array(step, { minLength: 4, maxLength: 24 }),

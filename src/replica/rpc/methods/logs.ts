@@ -1,7 +1,7 @@
 /**
- * eth_getLogs. In indexed blocks, the log index gives the candidate logs. Above the index, the headers'
- * blooms give the candidate blocks. The log rows then decide which logs match. So a query reads little more
- * than it returns.
+ * eth_getLogs. The log index supplies the candidate logs of indexed blocks, and header blooms supply the
+ * candidate blocks above the index. Candidates are then matched against the stored logs, so a query reads
+ * little more than it returns.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -17,7 +17,10 @@ import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { type Cursor, ResultPage } from '#replica/rpc/view/result-page.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
-/** Most blocks in a range and logs in an answer. Above either limit, the error suggests a range that fits. */
+/**
+ * Limits on the blocks in a range and the logs in a result. Above either, the error suggests a range that
+ * fits.
+ */
 export const LOG_BLOCKS_MAX = replicaRpcLimits.logBlocksMax.value
 export const LOGS_MAX = replicaRpcLimits.logsMax.value
 const LOGS_BYTES_MAX = replicaRpcLimits.logsBytesMax.value
@@ -51,11 +54,15 @@ const BEGINNING: LogCursor = { number: 0, logIndex: 0, count: 0 }
 
 interface Reading {
   readonly context: AnswerContext
-  /** Undefined if the result must be whole. */
+  /** Where the page starts. Undefined if the result is not paged. */
   readonly written: LogCursor | undefined
 }
 
-/** Writes the logs that match, or a page of them. @returns the place of the next page */
+/**
+ * Writes the matching logs, or one page of them.
+ *
+ * @returns the cursor of the next page, if there is one
+ */
 function writeMatching(
   out: JsonBytes,
   filter: LogFilter,
@@ -72,7 +79,11 @@ function writeMatching(
   return found.next()
 }
 
-/** Visits the logs that may match, in order, until `visit` returns false. @returns true if it never did */
+/**
+ * Visits the logs that may match, in order, until `visit` returns false.
+ *
+ * @returns true if all candidates were visited
+ */
 export function visitCandidates(
   filter: LogFilter,
   { from, to }: Range,
@@ -117,7 +128,7 @@ function rangeOf(filter: LogFilter, context: AnswerContext): Range {
     throw failed('invalidParams', 'pending logs are not supported')
   // `latest` counts as higher than any number, even the head's.
   if (height(begin, context) > height(end, context)) throw invalidRange()
-  // Before the call may be forwarded: geth has no limit of its own.
+  // Check the range before the call can be forwarded, because geth has no limit of its own.
   const lowest = height(begin, context)
   if (lowest < context.snapshot.chainFrom)
     checkWidth(lowest, Math.min(height(end, context), context.head.head.number))
@@ -139,7 +150,11 @@ function isLatest(place: BlockPlace): boolean {
   return place.kind === 'tag' && place.tag === 'latest'
 }
 
-/** @throws RpcFailure if there is no such block yet; the message differs from that of other methods */
+/**
+ * Returns the block number for comparing the ends of a range, with `latest` as infinity.
+ *
+ * @throws RpcFailure if `safe` or `finalized` is not set yet; the message differs from that of other methods
+ */
 function height(place: NumberPlace, { head, snapshot }: AnswerContext): number {
   if (place.kind === 'number') return place.number
   switch (place.tag) {
@@ -161,9 +176,9 @@ function invalidRange(): Error {
 }
 
 /**
- * Writes the logs that match, in their order; shared data is read once. The first page also counts the logs
- * that do not fit on it. So a query over its limits is refused before any byte is sent. One block is always
- * answered: no smaller range could be asked for instead.
+ * Creates a writer for matching logs, which reads each block's shared fields once. The first page also counts
+ * the logs that do not fit on it, so that a query over the limits is rejected before any byte is sent. A
+ * single block is always served, since the caller could not narrow the range further.
  */
 function createFound(
   out: JsonBytes,
@@ -184,7 +199,7 @@ function createFound(
   const write = (number: number, log: StoredLog): void => {
     if (place?.number !== number) {
       place = snapshot.logPlace(number)
-      assert(place !== undefined, 'the block of a log is here')
+      assert(place !== undefined, 'the block of a log is stored')
       shared = logPlace(place)
     }
     const { transactionIndex, logIndex } = log
@@ -196,7 +211,7 @@ function createFound(
   return {
     isLaterPage,
     next: () => next,
-    /** The limit that is exceeded. */
+    /** Describes the exceeded limit, if any. */
     over(): string | undefined {
       if (isOneBlock) return undefined
       return count > LOGS_MAX ? `${LOGS_MAX} results` : bytesLeft < 0 ? `${LOGS_BYTES_MAX} bytes` : undefined
@@ -222,7 +237,7 @@ function createFound(
 }
 const NOWHERE = { hash: '0x' as BlockHash, number: 0, timestamp: 0 }
 
-/** The error in Infura's wording, which indexers parse. It names the range that would have been answered. */
+/** Builds the error in Infura's wording, which indexers parse. It suggests a range that would succeed. */
 function tooMany(limit: string, { from, to }: Range, reached: number): Error {
   const message = `query returned more than ${limit}`
   return suggestion(message, from, Math.max(from, Math.min(to, reached - 1)))

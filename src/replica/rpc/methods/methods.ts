@@ -1,4 +1,7 @@
-/** Every method that a replica answers, as one table: a name of the method table without a handler does not compile. */
+/**
+ * The table of all JSON-RPC method handlers of a replica. A method that the shared method table assigns to
+ * replicas fails to compile without a handler here.
+ */
 import { keccak256 } from '#wasm/keccak.ts'
 import { toHex } from '#lib/bytes.ts'
 import { anyBytes } from '#rpc/decode/geth-hex.ts'
@@ -29,6 +32,7 @@ type AnsweredHere = {
   [M in keyof typeof METHODS]: (typeof METHODS)[M]['where'] extends 'master' | 'filter' ? never : M
 }[keyof typeof METHODS]
 
+/** Creates the handler table for one thread. `clientVersion` is the result of web3_clientVersion. */
 export function createMethods(clientVersion: string): Methods {
   const handlers = createHandlers(clientVersion)
   const names = Object.keys(handlers) as AnsweredHere[]
@@ -53,7 +57,7 @@ function createHandlers(clientVersion: string): Record<AnsweredHere, Handler> {
     }),
     eth_chainId: plain(({ config }) => quantityText(config.chainId)),
     eth_blockNumber: plain(({ head }) => quantityText(head.head.number)),
-    // A replica that answers at all is at the head that it serves.
+    // A replica that serves requests at all is in sync with its served head.
     eth_syncing: plain(() => false),
     eth_accounts: plain(() => []),
     // In geth, this lists the pending transactions of the node's own accounts.
@@ -83,14 +87,14 @@ function createHandlers(clientVersion: string): Record<AnsweredHere, Handler> {
   }
 }
 
-/** Each namespace that all chains have, with the version that geth gives to all of its own. */
+/** The namespaces common to all chains, with the version that geth reports for all of its own. */
 const MODULES = Object.fromEntries(
   Object.keys(METHODS)
     .filter((name) => name.includes('_') && !name.startsWith('bor_'))
     .map((name) => [name.split('_')[0], '1.0']),
 )
 
-/** A method without parameters. */
+/** Wraps a method that takes no parameters. */
 function plain(answer: (context: AnswerContext) => Json): Handler {
   return (params, context) => {
     readParams(params)
@@ -98,11 +102,12 @@ function plain(answer: (context: AnswerContext) => Json): Handler {
   }
 }
 
-/** geth keeps the states of this many newest blocks on default flags. */
+/** The number of recent states that geth retains with default flags. */
 const CLIENT_STATES = 128
 
 /**
- * Which data is available for which blocks. Beside a running client, this is the data that the client has.
+ * eth_capabilities: reports which data is available for which blocks. With partial state, it reports what the
+ * execution client has.
  */
 function capabilities({ head, snapshot }: AnswerContext): Json {
   const from = (oldest: number): Json => ({ disabled: false, oldestBlock: quantityText(oldest) })

@@ -1,6 +1,6 @@
 /**
- * No call may block its answer thread. Here each row read advances a clock that nothing else moves. So a loop
- * that forgets to call its pace runs to its end, and the test detects it.
+ * Checks that no call blocks its RPC thread. The clock advances only when a row is read, so a loop that fails
+ * to call `pace` runs to completion and the test detects it.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -31,7 +31,9 @@ import { INLINE_CALL_MS_MAX, PAUSE_MS_MAX } from '#replica/rpc/batch/answer-body
 
 const ROW_MS = 0.05
 const PAUSE_MS = 10
-/** A call gets its time, plus its longest loop iteration and the current one: a block, one proof or one piece of the index. */
+/**
+ * A call's time limit, plus its longest and its current loop iteration: one block, proof or index chunk each.
+ */
 const HELD_MS_MAX = INLINE_CALL_MS_MAX + 4
 const BLOCKS = 100
 const INDEXED = 50
@@ -40,7 +42,7 @@ const LOGS = 30
 const who = toHex(ADDRESSES[8] as Uint8Array)
 const old = `0x${(FIRST + 2).toString(16)}`
 const slots = Array.from({ length: 1_000 }, (_, i) => toHex(bigintTo(BigInt(i), 32)))
-/** Reads slot after slot, without end. */
+/** A contract that reads storage slots in an endless loop. */
 const contract = toHex(ADDRESSES[20] as Uint8Array)
 const readsOn = [{ to: contract }, 'latest', { [contract]: { code: '0x5f5b805450600101600156' } }]
 
@@ -49,7 +51,7 @@ type Growing = {
 }[keyof typeof METHODS]
 
 /**
- * Calls that are too heavy for an answer thread. They cover each method whose work grows with its parameters,
+ * Calls that are too heavy for an RPC thread. They cover every method whose work grows with its parameters,
  * and some that read a large block.
  */
 const HEAVY = {
@@ -81,7 +83,7 @@ const HEAVY = {
 } satisfies Record<Growing, readonly (readonly unknown[])[]>
 const LARGE_BLOCK = { eth_getBlockReceipts: [[old]], debug_getRawReceipts: [[old]] }
 
-/** A store whose rows take time to read, and the time. */
+/** A store whose row reads advance the returned clock. */
 function slowStore() {
   let nowMs = 0
   let row = 0
@@ -140,7 +142,9 @@ function slowStore() {
 
 const { store, pauseAtRows, config, clock } = slowStore()
 
-/** How long a call holds its answer thread before it goes aside; undefined if it stays. */
+/**
+ * Measures how long a call blocks the RPC thread before it is offloaded. Undefined if it is not offloaded.
+ */
 async function heldMsOf(
   method: string,
   params: readonly unknown[],
@@ -168,15 +172,15 @@ async function heldMsOf(
 }
 
 for (const [method, cases] of Object.entries({ ...HEAVY, ...LARGE_BLOCK }))
-  test(`${method} does not hold its thread: it goes aside`, async () => {
+  test(`${method} is offloaded before it blocks the RPC thread`, async () => {
     for (const params of cases) {
       const heldMs = await heldMsOf(method, params)
-      assert.ok(heldMs !== undefined, 'it ran to its end here')
+      assert.ok(heldMs !== undefined, 'the call ran to completion on the RPC thread')
       assert.ok(heldMs <= HELD_MS_MAX, `it held its thread for ${heldMs} ms`)
     }
   })
 
-test('a light call stays in its thread after one pause of that thread, but not after two', async () => {
+test('a light call tolerates one preemption, but is offloaded after two', async () => {
   const light = [{ [who]: slots.slice(0, 10) }, old]
   pauseAtRows(5)
   assert.equal(await heldMsOf('eth_getStorageValues', light), undefined)
@@ -184,20 +188,20 @@ test('a light call stays in its thread after one pause of that thread, but not a
   assert.notEqual(await heldMsOf('eth_getStorageValues', light), undefined)
 })
 
-test('a light call goes aside after one pause that is longer than the limit', async () => {
+test('a light call is offloaded after one preemption that exceeds the limit', async () => {
   const pauses = Math.ceil(PAUSE_MS_MAX / PAUSE_MS) + 1
   pauseAtRows(...Array<number>(pauses).fill(5))
   assert.notEqual(await heldMsOf('eth_getStorageValues', [{ [who]: slots.slice(0, 10) }, old]), undefined)
 })
 
-test('the read of one key goes aside if it may search a long history', async () => {
+test('a single-key read is offloaded if it may search a long state history', async () => {
   const seeksAt = (): number => SEEKS_MAX + 1
   const archive = { ...store, snapshot: () => ({ ...store.snapshot(), seeksAt }) }
   assert.equal(await heldMsOf('eth_getBalance', [who, old]), undefined)
   assert.ok(((await heldMsOf('eth_getBalance', [who, old], archive)) ?? assert.fail()) <= HELD_MS_MAX)
 })
 
-test('a call that needs a missing trie is forwarded from the answer thread, however long the history is', async () => {
+test('a call that needs a missing trie is forwarded from the RPC thread, regardless of history length', async () => {
   const seeksAt = (): number => SEEKS_MAX + 1
   const noTrie = { seeksAt, proofsAt: () => undefined, trieRows: () => undefined }
   const archive = { ...store, snapshot: () => ({ ...store.snapshot(), ...noTrie }) }

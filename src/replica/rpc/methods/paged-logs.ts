@@ -1,8 +1,10 @@
 /**
- * drover_getLogs: the logs of any range in pages, with the cursors of subscriptions (docs/subscriptions.md).
- * A cursor says which logs its client has. A page first finishes the block or the removal in which the cursor
- * stands. Then it removes the logs of blocks that have left the chain, oldest first, and continues along the
- * chain.
+ * drover_getLogs: returns the logs of any block range in pages, using the same cursors as subscriptions
+ * (docs/subscriptions.md).
+ *
+ * A cursor records which logs the caller has. A page first finishes the block or removal that the cursor
+ * points into. It then reports the logs of reorged blocks as removed, oldest first, and continues along the
+ * canonical chain.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
@@ -43,23 +45,27 @@ const SHAPE = [
   optional(hexUint, LOGS_MAX),
 ] as const
 
-/** Blocks of one branch whose logs are all added, or all removed. */
+/** A block range on one branch whose logs are either all added or all removed. */
 interface Leg {
   readonly snapshot: Snapshot
   readonly from: number
   readonly to: number
-  /** The client has heard of the logs of block `from` up to this one. */
+  /** The caller already has the logs of block `from` up to this index. */
   readonly afterIndex?: number
-  /** The head that is left, and the block that stays. */
+  /** For a removal: the abandoned head and the common ancestor. */
   readonly removal?: { readonly left: BlockRef; readonly join: BlockRef }
 }
 
-/** @throws RpcFailure */
+/**
+ * Handles drover_getLogs, returning `{ logs, cursor, more }`.
+ *
+ * @throws RpcFailure
+ */
 export function pagedLogs(params: unknown, context: AnswerContext): EncodedResult {
   const [filter, behind, limit] = readParams(params, ...SHAPE)
-  if (limit < 1 || limit > LOGS_MAX) throw invalid(2, `the limit is from 1 to ${LOGS_MAX} logs`)
+  if (limit < 1 || limit > LOGS_MAX) throw invalid(2, `limit must be between 1 and ${LOGS_MAX} logs`)
   checkAlternatives(filter)
-  if (filter.where.kind === 'block') throw invalid(0, 'pages need a range of blocks, not a blockHash')
+  if (filter.where.kind === 'block') throw invalid(0, 'paging requires a block range, not a blockHash')
   const { from: first = LATEST, to: last = LATEST } = filter.where
   const { snapshot, head } = context
   // A tag as the start of the range applies only to the first page.
@@ -74,7 +80,7 @@ export function pagedLogs(params: unknown, context: AnswerContext): EncodedResul
   if (Math.min(from, Math.max(lowest, unfinished)) < snapshot.chainFrom)
     throw failed(
       'pruned',
-      `this replica has the logs from block ${snapshot.chainFrom} on: read older ones with eth_getLogs`,
+      `this replica has logs only from block ${snapshot.chainFrom}: use eth_getLogs for older blocks`,
     )
   const to = Math.min(Math.max(from - 1, Math.min(end, from + LOG_BLOCKS_MAX - 1)), head.head.number)
   return encodedJson((out) => {
@@ -101,7 +107,7 @@ function numberAt(context: AnswerContext, place: NumberPlace): number {
   return place.tag === 'earliest' ? 0 : (findNumber(context, place) as number)
 }
 
-/** After these legs the client has exactly the logs of the chain up to block `reached`. */
+/** Returns the segments after which the caller has exactly the canonical logs up to block `reached`. */
 function backToChain(
   context: AnswerContext,
   { from, to, block, isRemoved, logIndex }: Cursor,
@@ -126,7 +132,7 @@ function backToChain(
   }
 }
 
-/** A snapshot whose chain has this block. */
+/** Returns a snapshot whose chain contains the block. */
 function chainOf(context: AnswerContext, block: BlockRef): Snapshot {
   const { snapshot, head } = context
   const isAbove = block.number > head.head.number
@@ -138,7 +144,10 @@ function chainOf(context: AnswerContext, block: BlockRef): Snapshot {
     : unknownCursor(head.finalized)
 }
 
-/** The last block of both chains, at most as high as `number`. Branches have a limited length. */
+/**
+ * Finds the common ancestor of two chains at or below `number`. Branch length is bounded, and so is the
+ * recursion.
+ */
 function joinOf(context: AnswerContext, one: Snapshot, other: Snapshot, number: number): BlockRef {
   const hash = one.hashAt(number)
   if (hash === undefined) throw unknownCursor(context.head.finalized)
@@ -148,13 +157,17 @@ function joinOf(context: AnswerContext, one: Snapshot, other: Snapshot, number: 
 interface Page {
   readonly filter: LogFilter
   readonly limit: number
-  /** The filter's blocks. */
+  /** The filter's block range. */
   readonly lowest: number
   readonly highest: number
   readonly context: AnswerContext
 }
 
-/** @returns the cursor of the last log, if the page is full */
+/**
+ * Writes the logs of the segments until the page is full.
+ *
+ * @returns the cursor of the last log, if the page is full
+ */
 function writeLegs(
   out: JsonBytes,
   legs: readonly Leg[],

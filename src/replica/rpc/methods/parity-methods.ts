@@ -1,4 +1,4 @@
-/** Parity's trace_… methods, on the same runs as debug_trace…. */
+/** Handlers for Parity's trace_* methods. They use the same block replay as debug_trace*. */
 import { StagedState } from '#chain/delta/staged-state.ts'
 import type { TouchedAccount } from '#wasm/run-watcher.ts'
 import { rewardsOf } from '#evm/block/block-credits.ts'
@@ -41,7 +41,7 @@ export function parityMethods() {
   return {
     trace_block: (params, context) => {
       const number = tracedNumber(context, ...readParams(params, required(blockPlace)))
-      // Nothing happened in the genesis block.
+      // The genesis block has no traces.
       return number === 0 ? [] : tracesOf(context, number)
     },
     trace_transaction: (params, context) => {
@@ -86,7 +86,7 @@ export function parityMethods() {
     },
   } satisfies Handlers
 
-  /** One after the other, each on the state that those before it have made. */
+  /** Traces calls in sequence, each on the state that the previous ones produced. */
   function traceCalls(
     context: AnswerContext,
     where: BlockPlace,
@@ -141,12 +141,15 @@ function tracedNumber(context: AnswerContext, where: BlockPlace): number {
   }
 }
 
-/** `--block-history` copies a block without the state before it. */
+/** True for a backfilled block (`--block-history`), which is stored without its parent state. */
 function isCopied({ hasHoles, headersFrom }: AnswerContext['snapshot'], number: number): boolean {
   return hasHoles && number <= headersFrom
 }
 
-/** A client that knows these methods may have older blocks. geth does not know them, and no retry would help. */
+/**
+ * Forwards the call, since a client that implements trace_* may have older blocks. geth does not implement
+ * them, so the fallback error is not retryable.
+ */
 function notTraced({ snapshot, head }: Pick<AnswerContext, 'snapshot' | 'head'>): ForwardWanted {
   const message = `not found in blocks ${snapshot.historyFrom + 1} to ${head.head.number}, which this replica can trace`
   return new ForwardWanted({ error: { code: CODE.server, message } })
@@ -164,7 +167,7 @@ function find(
   return undefined
 }
 
-/** The traces of a block with its rewards, or of one of its transactions. */
+/** Returns the traces of a block including its rewards, or of the transaction at `index`. */
 function tracesOf(context: AnswerContext, number: number, index?: number): FlatTrace[] {
   const block = replayOf(context, number)
   const traces: FlatTrace[] = []
@@ -224,9 +227,9 @@ function filtered(context: AnswerContext, filter: TraceFilter): Json {
   const to = tracedNumber(context, filter.to)
   if (from > to) throw failed('invalidParams', 'invalid block range params')
   if (to - from >= BLOCKS_MAX)
-    throw failed('invalidParams', `trace_filter reads at most ${BLOCKS_MAX} blocks: ask for a shorter range`)
-  // Resumes at the block at which state was last missing. Otherwise each witness would make all blocks before
-  // it run again.
+    throw failed('invalidParams', `trace_filter is limited to ${BLOCKS_MAX} blocks: request a shorter range`)
+  // Resume at the block where state was last missing. Otherwise each fetched witness would rerun all earlier
+  // blocks.
   const cold = context.supplied?.of
   if (typeof cold === 'number' && filter.count === Number.MAX_SAFE_INTEGER)
     for (let number = cold; number <= to; number++) tracesOf(context, number)

@@ -1,6 +1,7 @@
 /**
- * Traces as Parity (OpenEthereum) gave them and as Erigon, Nethermind and Reth still do. Frames are those of
- * geth's flatCallTracer, with Parity's words for failures, and with the payments to precompiles.
+ * Tracers for the Parity (OpenEthereum) format, which Erigon, Nethermind and Reth also implement. Call frames
+ * are those of geth's flatCallTracer, but with Parity's error messages and including value transfers to
+ * precompiles.
  */
 import type { TouchedAccount } from '#wasm/run-watcher.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -14,7 +15,10 @@ export type FlatTrace = Readonly<Record<string, Json | undefined>>
 
 const AS_PARITY = { convertParityErrors: true, includePayments: true }
 
-/** The traces of one transaction, with its place. */
+/**
+ * Creates a tracer that passes one transaction's traces, with their block and transaction fields, to a
+ * callback.
+ */
 export function createPlacedTracer(
   { traced, budget }: TracerParts,
   take: (traces: readonly FlatTrace[]) => void,
@@ -24,11 +28,16 @@ export function createPlacedTracer(
 }
 
 const TYPES: readonly string[] = ['trace', 'stateDiff', 'vmTrace']
-/** Memory of a touched account and of a slot, until they are written. */
+/** Memory held per touched account and per slot until the result is written. */
 const ACCOUNT_BYTES = 1_600
 const SLOT_BYTES = 800
 
-/** The tracer of a replay or a call. @param more further fields of the result @throws RpcFailure */
+/**
+ * Creates the tracer for trace_replay* and trace_call*.
+ *
+ * @param more additional fields of the result
+ * @throws RpcFailure if a trace type is not supported
+ */
 export function createReplayTracer(
   types: readonly string[],
   { traced, budget, out }: TracerParts,
@@ -44,7 +53,7 @@ export function createReplayTracer(
   const accounts = touched ?? []
   const hasDiff = types.includes('stateDiff')
   const hasOperations = types.includes('vmTrace')
-  // The core makes this text while it runs, so it comes first.
+  // The WebAssembly module emits this JSON during execution, so it must come first.
   out.text(hasOperations ? '{"vmTrace":' : '{"vmTrace":null')
   return {
     watcher: {

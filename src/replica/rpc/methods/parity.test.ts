@@ -21,7 +21,7 @@ const touched = (n: bigint, more: Pick<TouchedAccount, 'before' | 'after'>): Tou
 })
 const nameOf = (n: number): string => `0x${String(n).padStart(40, '0')}`
 
-test('a state diff has births, deaths and changes, and nothing that stayed', () => {
+test('stateDiff lists created, deleted and changed accounts, and omits unchanged ones', () => {
   const accounts = [
     touched(1n, { before: values(0n), after: values(5n) }),
     touched(2n, { before: values(7n), after: values(0n) }),
@@ -37,14 +37,14 @@ test('a state diff has births, deaths and changes, and nothing that stayed', () 
   assert.equal(deltaOfTouched(accounts).accounts.count, 3)
 })
 
-test('what a call returns and touches counts towards the limit of the traces', () => {
+test('return data and touched accounts count towards the trace size limit', () => {
   const parts = { traced: { gas: 0n, spec: SPEC.osaka }, out: new JsonBytes() }
   const ended = { gasUsed: 0n, isFailed: false, output: new Uint8Array(100) }
   assert.throws(
     () => createReplayTracer([], { ...parts, budget: createBudget(199) }).write(ended),
-    /takes more/,
+    /trace too large/,
   )
   const { watcher } = createReplayTracer(['stateDiff'], { ...parts, budget: createBudget(1_000) })
   const account = touched(1n, { before: values(0n), after: values(5n) })
-  assert.throws(() => watcher.touched?.account(account), /takes more/)
+  assert.throws(() => watcher.touched?.account(account), /trace too large/)
 })

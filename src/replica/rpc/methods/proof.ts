@@ -1,4 +1,7 @@
-/** eth_getProof (EIP-1186), in geth's form: of an account and some of its slots, at any block within the horizon. */
+/**
+ * eth_getProof (EIP-1186) in geth's format: Merkle proofs of an account and its slots, at any block within
+ * the state history.
+ */
 import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
@@ -19,7 +22,7 @@ import { noTrie, stateAt } from '#replica/rpc/view/answer-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 
 const NONE = toHex(new Uint8Array(32))
-/** More proofs do not fit the time of a call in an answer thread, so it does not begin them. */
+/** More keys than this would exceed the RPC thread's time limit, so such a call is offloaded up front. */
 const OWN_KEYS_MAX = 128
 
 export const proofMethods = {
@@ -60,7 +63,7 @@ export const proofMethods = {
   },
 } satisfies Handlers
 
-/** geth has no list if the state is empty. */
+/** Returns the account proof, or null if the state is empty, as geth does. */
 function nodesOrNull(proofs: StateProofs, who: Uint8Array): Json {
   const found = proofs.account(who)
   return found.length === 0 ? null : nodes(found)

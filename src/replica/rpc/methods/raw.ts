@@ -35,7 +35,7 @@ export const rawMethods = {
     rawTransaction(context, ...readParams(params, required(hash32))),
 } satisfies Handlers
 
-/** geth prints the bytes of a hash that it does not know as numbers. */
+/** Resolves a block. For an unknown hash, the error prints its bytes as decimal numbers, as geth does. */
 function numberOf(what: string, context: AnswerContext, place: BlockPlace): number | undefined {
   const number = findHere(context, place)
   if (number === undefined && place.kind === 'hash')
@@ -44,8 +44,8 @@ function numberOf(what: string, context: AnswerContext, place: BlockPlace): numb
 }
 
 /**
- * Such a call is forwarded to a master only beside a running client. As in geth, `requireCanonical` is
- * ignored for a hash.
+ * Resolves a block, forwarding the call to a master only if the store has partial state. As in geth,
+ * `requireCanonical` is ignored for a hash.
  */
 function findHere(context: AnswerContext, place: BlockPlace): number | undefined {
   try {

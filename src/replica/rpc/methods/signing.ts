@@ -1,6 +1,6 @@
 /**
- * Methods that sign with a key of the node. No process of a cluster has keys, so these answer as a geth without accounts. They are never
- * passed to an execution client, which may have some.
+ * Methods that sign with a node's key. No process in a cluster holds keys, so these behave like a geth
+ * without accounts. They are never forwarded to an execution client, which may have accounts.
  */
 import { callObject } from '#rpc/decode/call-object.ts'
 import { anyBytes, quantity } from '#rpc/decode/geth-hex.ts'

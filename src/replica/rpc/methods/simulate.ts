@@ -1,6 +1,6 @@
 /**
- * eth_simulateV1. Its blocks have real roots, so it needs the state trie of the block below them. A replica without one
- * leaves the call to a client, because libraries refuse a block without a state root or hash.
+ * eth_simulateV1. Simulated blocks have real roots, which requires the state trie of the base block. A
+ * replica without a trie forwards the call, because libraries reject a block that lacks a state root or hash.
  */
 import type { FailureCause } from '#evm/simulate/failure.ts'
 import { simulate } from '#evm/simulate/simulate.ts'
@@ -75,7 +75,7 @@ function simulateV1(params: Parameters<Handler>[0], context: AnswerContext, usua
   })
 }
 
-/** As geth does it, before any state is read. */
+/** Enforces the request size limits before any state is read, as geth does. */
 function checkSize({ blocks }: SimulationRequest): void {
   if (blocks.length === 0) throw failed('invalidParams', 'empty input')
   if (blocks.length > rpcLimits.simulatedBlocksMax.value) throw failed('clientLimit', 'too many blocks')

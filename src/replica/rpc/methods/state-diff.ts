@@ -4,15 +4,15 @@ import { exists } from '#evm/trace/touched-delta.ts'
 import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 
-type Life = 'born' | 'gone' | 'kept'
+type Life = 'created' | 'deleted' | 'updated'
 
-/** `=` is the same, `+` new, `-` gone, and `*` has both values. */
+/** Builds the diff. `=` means unchanged, `+` created, `-` deleted, and `*` changed, with both values. */
 export function stateDiff(accounts: readonly TouchedAccount[]): Json {
   const out: Record<Hex, Json> = {}
   for (const account of accounts) {
     const { before, after, slots } = account
     if (!exists(before) && !exists(after)) continue
-    const life = !exists(before) ? 'born' : exists(after) ? 'kept' : 'gone'
+    const life = !exists(before) ? 'created' : exists(after) ? 'updated' : 'deleted'
     const changed = slots.filter((slot) => !equalBytes(slot.before, slot.after))
     const fields = {
       balance: change(quantityText(before.balance), quantityText(after.balance), life),
@@ -32,7 +32,7 @@ function storageOf(slots: readonly TouchedSlot[], life: Life): Json {
 }
 
 function change(from: Hex, to: Hex, life: Life): Json {
-  if (life === 'born') return { '+': to }
-  if (life === 'gone') return { '-': from }
+  if (life === 'created') return { '+': to }
+  if (life === 'deleted') return { '-': from }
   return from === to ? '=' : { '*': { from, to } }
 }

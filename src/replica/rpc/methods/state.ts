@@ -1,4 +1,4 @@
-/** Methods that read state at a block. */
+/** JSON-RPC methods that read balances, nonces, code and storage at a block. */
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -60,7 +60,7 @@ export function stateMethods() {
       for (const [who, keys] of wanted)
         out[toHex(who)] = keys.map((key) => {
           context.pace()
-          isCold = view.slot(who, key, value) === Lookup.missing || isCold // all of them are read, and so fetched
+          isCold = view.slot(who, key, value) === Lookup.missing || isCold // read every key, so that all missing ones are fetched
           return toHex(value)
         })
       if (isCold) throw coldState()
@@ -69,7 +69,7 @@ export function stateMethods() {
   } satisfies Handlers
 }
 
-/** Reads into one array, whose bytes are those of the last account. */
+/** Creates an account reader that reuses one buffer, so each read overwrites the previous record. */
 function createAccountReader() {
   const record = new Uint8Array(ACCOUNT_BYTES)
   return (
@@ -88,7 +88,11 @@ function slotText(view: StateView, who: Uint8Array, key: Uint8Array): Hex {
   return toHex(value)
 }
 
-/** @throws ForwardWanted if the store began without that state */
+/**
+ * Passes a lookup result through.
+ *
+ * @throws ForwardRequired if the key is missing from a partial-state store
+ */
 function known(lookup: Lookup): Lookup {
   if (lookup === Lookup.missing) throw coldState()
   return lookup

@@ -1,4 +1,4 @@
-/** drover_getStorageRange: the slots of an account at a block, in the order of their keys, page by page. */
+/** drover_getStorageRange: pages through an account's storage slots at a block, in key order. */
 import { Lookup } from '#chain/state-view.ts'
 import { bigintFrom, bigintTo, type Hex, toHex } from '#lib/bytes.ts'
 import { invalid } from '#rpc/decode/geth-hex.ts'
@@ -30,15 +30,19 @@ const SHAPE = [
   optional<BlockPlace>(blockPlace, LATEST),
 ] as const
 
-/** @throws RpcFailure, and those of stateAt */
+/**
+ * Returns one page of slots and the key at which the next page starts.
+ *
+ * @throws RpcFailure, and whatever `stateAt` throws
+ */
 export function storageRange(params: unknown, context: AnswerContext): Json {
   const [account, start, limit, place] = readParams(params, ...SHAPE)
-  if (limit < 1 || limit > SLOTS_MAX) throw invalid(2, `the limit is from 1 to ${SLOTS_MAX} slots`)
+  if (limit < 1 || limit > SLOTS_MAX) throw invalid(2, `limit must be between 1 and ${SLOTS_MAX} slots`)
   const { snapshot, pace } = context
   if (snapshot.hasHoles)
     throw failed(
       'server',
-      'only a cluster that began at genesis knows the keys of all slots: read known slots with eth_getStorageValues',
+      'listing storage keys requires a cluster that started at genesis: read known slots with eth_getStorageValues',
     )
   const { view, header } = stateAt(context, place)
   const storage: [Hex, Hex][] = []

@@ -1,6 +1,7 @@
 /**
- * debug_trace…: transactions run again, and calls run once, under a tracer (eth/tracers/api.go). A
- * transaction of a block sees its original state: that of the parent, after the block's earlier steps.
+ * Handlers for debug_trace*, following geth's eth/tracers/api.go: they replay transactions, or run a call,
+ * under a tracer. A replayed transaction sees its original state, which is the parent's state plus the
+ * block's earlier changes.
  */
 import { createCallRunner } from '#evm/call/call.ts'
 import { environmentOf } from '#evm/environment.ts'
@@ -98,7 +99,7 @@ export function traceMethods() {
       const at = callContext(context, place, { state, block, merges: mergesAsInCalls(block) })
       const environment = at.environment ?? environmentOf(at.header, at.rules, 'call')
       const { spec, chain } = environment
-      // geth looks at the call before it looks at the tracer's options.
+      // geth validates the call before the tracer's options.
       const refusal = contradiction(call, environment)
       if (refusal !== undefined) throw failed('server', refusal.reason)
       const gas = call.gas === undefined || call.gas > at.gasMax ? at.gasMax : call.gas

@@ -1,4 +1,4 @@
-/** Methods about one transaction: by its hash, or by its place in a block. */
+/** JSON-RPC methods that look up one transaction, by hash or by block and index. */
 import { keccak256 } from '#wasm/keccak.ts'
 import { toHex } from '#lib/bytes.ts'
 import { EncodedResult } from '#rpc/answer.ts'
@@ -26,7 +26,7 @@ export const transactionMethods = {
   eth_getTransactionByHash: (params, context) => {
     const [hash] = readParams(params, TRANSACTION)
     const found = findTransaction(context, hash)
-    // It may wait in a pool, or in a block that is not here yet: only a client can say.
+    // It may be in a transaction pool or in a block that is not here yet, so only an execution client knows.
     if (found === undefined) throw new ForwardWanted({ result: null })
     return whole(found, context, hash)
   },
@@ -36,7 +36,7 @@ export const transactionMethods = {
     const [hash] = readParams(params, TRANSACTION)
     const found = findTransaction(context, hash)
     if (found !== undefined) return new EncodedResult(receiptOf(context, found, hash))
-    // This view has all its blocks' receipts, so none exists, unless it is older than the oldest stored
+    // Every stored block has its receipts, so this one does not exist unless it predates the oldest stored
     // block.
     if (context.snapshot.chainFrom > 0) throw prunedHistory(context)
     return null
@@ -62,7 +62,7 @@ export function rawTransaction(context: AnswerContext, hash: Uint8Array): Json {
   return raw(found)
 }
 
-/** Finds a transaction in the view. Transactions above its head count as absent. */
+/** Finds a transaction by hash. Transactions above the served head count as absent. */
 function findTransaction(context: AnswerContext, hash: Uint8Array): OneTransaction | undefined {
   const place = context.snapshot.transaction(hash)
   if (place === undefined || place.number > context.head.head.number) return undefined

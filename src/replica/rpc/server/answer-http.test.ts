@@ -46,7 +46,7 @@ const retry = (json: string): AnswerItem => ({ kind: 'retry', json })
 const forward: AnswerItem = { kind: 'forward', request: '{}', otherwise: '"otherwise"' }
 const silentItem: AnswerItem = { kind: 'silent' }
 
-test('an answer names its block, so that browsers may read it too', async () => {
+test('a response reports its block in headers that CORS exposes to browsers', async () => {
   const { status, headers, body } = await edge([answered('1')]).ask()
   assert.equal(status, 200)
   assert.equal(body, '1')
@@ -61,7 +61,7 @@ test('an answer names its block, so that browsers may read it too', async () => 
   )
 })
 
-test('each answer at one block names its own verified number', () => {
+test('responses at the same block each report their own verified number', () => {
   const render = createAnswerRenderer()
   const facts = { batch: false, jsons: ['1'], retry: false, block: { number: 7, hash: HASH } }
   const named = [5, 6, 4, undefined].map(
@@ -70,20 +70,20 @@ test('each answer at one block names its own verified number', () => {
   assert.deepEqual(named, ['5', '6', '4', undefined])
 })
 
-test('a batch is a list without its notifications; notifications alone are answered with nothing', async () => {
+test('a batch response omits notifications, and is empty if there are only notifications', async () => {
   const many = edge([answered('1'), silentItem, forward], { batch: true })
   assert.equal((await many.ask()).body, '[1,"otherwise"]')
   assert.equal((await edge([silentItem], { batch: true }).ask()).body, '')
 })
 
-test('the status says "try again" only if every call failed so', async () => {
+test('the HTTP status is retryable only if every call failed with a retryable error', async () => {
   const all = await edge([retry('1'), silentItem, retry('2')], { batch: true }).ask()
   assert.deepEqual([all.status, all.headers['retry-after'], all.body], [503, '1', '[1,2]'])
   const some = await edge([retry('1'), answered('2')], { batch: true }).ask()
   assert.deepEqual([some.status, some.headers['retry-after']], [200, undefined])
 })
 
-test('X-Min-Block is a number, decimal or hex; a head cannot be chosen', async () => {
+test('X-Min-Block accepts decimal or hex, and HTTP callers cannot choose a head', async () => {
   const { ask, asked } = edge([answered('1')])
   const type = { 'content-type': 'application/json' }
   for (const [header, minBlock] of [
@@ -99,7 +99,7 @@ test('X-Min-Block is a number, decimal or hex; a head cannot be chosen', async (
     assert.equal((await ask({ headers: { ...type, 'x-min-block': header } })).status, 400, header)
 })
 
-test('what is no JSON-RPC request is refused as geth refuses it', async () => {
+test('non-JSON-RPC requests are rejected as in geth', async () => {
   const { ask, asked } = edge()
   for (const type of ['text/plain', 'application/jsonx', undefined]) {
     const { status, body } = await ask({ headers: { 'content-type': type } })
@@ -110,12 +110,12 @@ test('what is no JSON-RPC request is refused as geth refuses it', async () => {
   for (const empty of ['', ' \r\n']) assert.deepEqual(pick(await ask({ body: utf8(empty) })), [200, ''])
   assert.equal(asked.length, 0)
   await ask({ body: utf8('\f') })
-  assert.equal(asked.length, 1, 'a form feed is no white space in JSON')
+  assert.equal(asked.length, 1, 'a form feed is not whitespace in JSON')
   for (const type of ['application/json; charset=utf-8', 'application/json-rpc', 'application/jsonrequest'])
     assert.equal((await edge([answered('1')]).ask({ headers: { 'content-type': type } })).status, 200)
 })
 
-test('a page in a browser may send every header that it asks for', async () => {
+test('a CORS preflight allows every requested header', async () => {
   const wanted = 'content-type,x-client,authorization'
   const asking = { 'access-control-request-headers': wanted }
   const { status, headers } = await edge().ask({ method: 'OPTIONS', headers: asking })
@@ -124,7 +124,7 @@ test('a page in a browser may send every header that it asks for', async () => {
   assert.match(headers['access-control-allow-methods'] as string, /POST/)
 })
 
-test('operators see whether it lives, whether it is ready, and its meters', async () => {
+test('the HTTP handler serves liveness, readiness and metrics endpoints', async () => {
   const get = async (target: string, isReady = true) =>
     pick(await edge([], { isReady }).ask({ method: 'GET', target }))
   assert.deepEqual(await get('/'), [200, ''])
@@ -135,7 +135,7 @@ test('operators see whether it lives, whether it is ready, and its meters', asyn
   assert.equal((await get('/toString'))[0], 404)
 })
 
-test('a store that cannot be read fails one request, and the log says why', async () => {
+test('a store read error fails only that request and is logged', async () => {
   const { ask, logged } = edge([], { fails: true })
   const { status, body } = await ask()
   assert.equal(status, 500)

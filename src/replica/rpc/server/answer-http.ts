@@ -1,4 +1,4 @@
-/** A replica's own HTTP port: JSON-RPC from its answerer, and the pages for operators. */
+/** The replica's HTTP handler: serves JSON-RPC and the health and metrics endpoints. */
 import { assert } from '#lib/assert.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { ClientKey } from '#lib/fairness/room.ts'
@@ -22,15 +22,16 @@ import type { RenderMetrics } from '#io/meter.ts'
 export interface AnswerHttpParts {
   readonly answerer: Answerer
   readonly log: Logger
-  /** Without it, all requests count as those of one client. */
+  /** Identifies the caller. If absent, all requests count as coming from one caller. */
   readonly clientOf?: (request: HttpRequest) => ClientKey
-  /** Undefined if it is ready. */
+  /** Returns why the replica is not ready, or undefined if it is. */
   readonly whyNotReady: () => string | undefined
   readonly condition?: ShownCondition
-  /** Prometheus text. */
+  /** Renders the metrics in Prometheus text format. */
   readonly metrics: RenderMetrics
 }
 
+/** Creates the HTTP handler for a replica's own port. */
 export function createAnswerHttp({
   answerer,
   log,
@@ -55,14 +56,14 @@ export function createAnswerHttp({
 
 type PostParts = Pick<AnswerHttpParts, 'answerer' | 'log'> & { readonly renderAnswer: AnswerRenderer }
 
-/** Synchronous if the answerer is. */
+/** Handles a JSON-RPC POST. Returns synchronously if the RPC handler does. */
 function post(
   request: HttpRequest,
   context: RequestContext,
   { answerer, log, renderAnswer }: PostParts,
 ): RpcHttpResponse | Promise<RpcHttpResponse> {
   const failed = (thrown: unknown): RpcHttpResponse => {
-    // The store cannot be read, or this is a bug: one request ends, and the error is logged. An aborted request needs no answer.
+    // A store read error or a bug fails only this request, and is logged unless the request was aborted.
     if (!request.signal.aborted)
       log.error('a request failed', { error: messageOf(thrown), code: faultCode(thrown) })
     return json(500, errorText('null', { code: CODE.internal, message: 'internal error' }))
@@ -107,7 +108,7 @@ function textOf(item: Exclude<AnswerItem, { kind: 'silent' }>): ResponseText {
   }
 }
 
-/** The response objects, without notifications. */
+/** Returns the JSON-RPC response objects, skipping notifications. */
 export function textsIn({ items }: Pick<Answer, 'items'>): ResponseText[] {
   const texts: ResponseText[] = [] // flatMap costs a thirtieth of a whole request
   for (const item of items) if (item.kind !== 'silent') texts.push(textOf(item))
@@ -115,7 +116,10 @@ export function textsIn({ items }: Pick<Answer, 'items'>): ResponseText[] {
 }
 
 function render(answer: Answered, renderAnswer: AnswerRenderer): RpcHttpResponse {
-  assert(!('kind' in answer), 'only a gateway, which names a head, is told to ask elsewhere')
+  assert(
+    !('kind' in answer),
+    'only gateway requests, which specify a head, are redirected to another replica',
+  )
   const { batch, items, block, verifiedNumber, free } = answer
   const jsons = textsIn(answer)
   const retry = jsons.length > 0 && items.every(({ kind }) => kind === 'retry' || kind === 'silent')

@@ -1,4 +1,7 @@
-/** WebSockets at a replica's own port. Their events follow the head that this replica serves. */
+/**
+ * Serves WebSocket connections on a replica's own port. Subscriptions follow the head that this replica
+ * serves.
+ */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { AnswerBody } from '#rpc/subscriptions/answer-texts.ts'
 import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
@@ -29,7 +32,7 @@ export interface AnswerSocketsParts {
 
 export interface AnswerSockets {
   readonly parts: SocketParts
-  /** The store may serve another head than before. */
+  /** Notifies subscriptions that the served head may have changed. */
   moved(store: Pick<Store, 'snapshot'>, moves: readonly HeadMove[]): void
 }
 

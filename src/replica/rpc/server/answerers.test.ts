@@ -4,7 +4,9 @@ import type { Mailbox } from '#io/mailbox.ts'
 import { joinAnswerers } from './answerers.ts'
 import type { AnswererAsks, ApplierNews } from '#store/progress/shared-status.ts'
 
-/** The applier's end of one answer thread's mailbox, what came out at the other, and a way to ask from there. */
+/**
+ * A fake RPC thread: the applier's end of its mailbox, the messages it received, and a way to send requests.
+ */
 function thread() {
   const heard: ApplierNews[] = []
   let take: (ask: AnswererAsks) => void = () => {}
@@ -15,7 +17,7 @@ function thread() {
   return { end, heard, ask: (nonce: number) => take({ kind: 'askFeedEnd', nonce }) }
 }
 
-test('every answer thread hears of each move', () => {
+test('the multiplexer broadcasts each head change to every RPC thread', () => {
   const { all, add } = joinAnswerers()
   const threads = [thread(), thread()]
   for (const { end } of threads) add(end)
@@ -24,7 +26,7 @@ test('every answer thread hears of each move', () => {
   for (const { heard } of threads) assert.deepEqual(heard, [{ kind: 'opened' }, { kind: 'moved' }])
 })
 
-test('a thread that takes the place of another learns that the store is there, and not what the other was told', () => {
+test('a replacement RPC thread is notified that the store is open, but not of earlier messages', () => {
   const { all, add } = joinAnswerers()
   const [old, young] = [thread(), thread()]
   const remove = add(old.end)
@@ -37,7 +39,7 @@ test('a thread that takes the place of another learns that the store is there, a
   assert.deepEqual(old.heard, [{ kind: 'opened' }, { kind: 'moved' }])
 })
 
-test("the feed's end is told to the thread that asked, by its own nonce: for another it may have been read too early", () => {
+test("a feed-end reply goes only to the requesting thread, with that thread's nonce", () => {
   const { all, add } = joinAnswerers()
   const [first, second] = [thread(), thread()]
   const asks: AnswererAsks[] = []

@@ -1,17 +1,18 @@
 /**
- * One mailbox through which the applier reaches all answer threads. News goes to all threads. A reply goes
- * only to the thread that asked, because each thread numbers its own requests. A thread that joins later is
- * first told whether the store exists.
+ * Multiplexes the mailboxes of all RPC threads into one for the applier. Notifications are broadcast. A reply
+ * goes only to the thread that sent the request, because each thread numbers its own requests. A thread that
+ * joins late is first notified if the store is already open.
  */
 import type { Mailbox } from '#io/mailbox.ts'
 import type { AnswererAsks, ApplierNews } from '#store/progress/shared-status.ts'
 
 export interface Answerers {
   readonly all: Mailbox<ApplierNews, AnswererAsks>
-  /** Returns a function that removes the thread. */
+  /** Adds an RPC thread. Returns a function that removes it. */
   add(answerer: Mailbox<ApplierNews, AnswererAsks>): () => void
 }
 
+/** Creates a multiplexer with no threads. The applier uses `all` as its mailbox. */
 export function joinAnswerers(): Answerers {
   const boxes = new Set<Mailbox<ApplierNews, AnswererAsks>>()
   const asked = new Map<

@@ -1,6 +1,6 @@
 /**
- * Blocks, receipts, transactions and logs are written as bytes and cached. The slow reference implementations
- * build objects from the same rows.
+ * Compares the cached byte encoders for blocks, receipts, transactions and logs with slow reference
+ * implementations that build objects from the same rows.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -22,7 +22,7 @@ import { createAnswerer } from '#replica/rpc/batch/answerer.ts'
 import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
 
 const CONTRACT = makeAddress(0xc0)
-/** 70 transactions (their hashes take more than one row), each with as many logs as its index has units. */
+/** 70 transactions, whose hashes span several rows. Transaction i has i % 4 logs. */
 const BUSY: NextBlock = {
   logs: Array.from({ length: 70 }, (_, i) =>
     Array.from({ length: i % 4 }, (_, j) => ({
@@ -86,7 +86,7 @@ const response = (result: Json): string =>
   JSON.stringify({ jsonrpc: '2.0', id: 9_007_199_254_740_000, result })
 
 for (const cacheBytes of [0, 10_000_000]) {
-  test(`with ${cacheBytes} bytes to keep them in, results are those of the slow encoders`, async () => {
+  test(`results match the reference encoders with a cache of ${cacheBytes} bytes`, async () => {
     const { ask, chain, look, store } = replica(cacheBytes)
     const ommer = chain.next({ extra: 'ommer' }).block.header
     const frame = chain.next({ ...BUSY, parent: chain.genesis, ommers: [ommer] })
@@ -133,7 +133,7 @@ for (const cacheBytes of [0, 10_000_000]) {
   })
 }
 
-test('after a reorganisation a number has its new block, and the old block is known no more', async () => {
+test('after a reorg, a number resolves to the new block and the old block is unknown', async () => {
   const { ask, chain, look, meter, store } = replica(10_000_000)
   const old = chain.next(BUSY)
   store.commit((writer) => writer.apply(old))
@@ -154,11 +154,11 @@ test('after a reorganisation a number has its new block, and the old block is kn
   assert.match(meter.render(), /cache_lookups_total\{outcome="miss"\} 4\n/)
 })
 
-test('the bytes of a long answer are its own until it was taken, and are overwritten then', async () => {
+test('a large response keeps its buffer until it is consumed, after which the buffer is reused', async () => {
   const { ask, chain, post, store } = replica(0)
   store.commit((writer) => writer.apply(chain.next(BUSY)))
   const response = await post('eth_getBlockReceipts', '0x1')
-  assert.ok(response.taken !== undefined, 'the answer lies in lent bytes')
+  assert.ok(response.taken !== undefined, 'the response uses a borrowed buffer')
   const text = await ask('eth_getBlockReceipts', '0x1')
   assert.equal(fromUtf8(wholeBody(response)), text)
   response.taken()

@@ -33,7 +33,7 @@ function recordOf(reads: number, ageMs = 0, param: unknown = {}): FilterRecord {
   return { kind: 'logs', param, reads, from: { position: reads, head }, ageMs }
 }
 
-test('the newest place of a reader wins, and its age grows', async () => {
+test('the filter store keeps the newest read position and reports its growing age', async () => {
   const { clock, ask } = keeper()
   assert.equal(ask({ ask: 'find', id: '0xa' }), null)
   assert.deepEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(3, 5) }), recordOf(3, 5))
@@ -42,7 +42,7 @@ test('the newest place of a reader wins, and its age grows', async () => {
   assert.deepEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(4) }), recordOf(4))
 })
 
-test('a filter is kept while it is read, and some minutes longer', async () => {
+test('a filter expires some minutes after its last poll', async () => {
   const { clock, ask } = keeper()
   for (const id of ['0xa', '0xb']) ask({ ask: 'keep', id, record: recordOf(1) })
   await clock.advance(UNREAD_MS_MAX - 1)
@@ -52,7 +52,7 @@ test('a filter is kept while it is read, and some minutes longer', async () => {
   assert.notEqual(ask({ ask: 'find', id: '0xa' }), null)
 })
 
-test('no gateway brings back a filter that was uninstalled through another one', () => {
+test('a gateway cannot revive a filter that was uninstalled through another gateway', () => {
   const { ask } = keeper()
   ask({ ask: 'keep', id: '0xa', record: recordOf(1) })
   assert.deepEqual(ask({ ask: 'end', id: '0xa' }), recordOf(1))
@@ -61,7 +61,7 @@ test('no gateway brings back a filter that was uninstalled through another one',
   assert.equal(ask({ ask: 'end', id: '0xb' }), null)
 })
 
-test('records have a limit of bytes, and those that are there can still be read', () => {
+test('the filter store enforces its byte limit, and existing filters stay readable', () => {
   const { ask } = keeper()
   const large = 'x'.repeat(replicaRpcLimits.filterRecordsBytesMax.value / 2)
   assert.notEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(1, 0, large) }), 'overloaded')
@@ -69,7 +69,7 @@ test('records have a limit of bytes, and those that are there can still be read'
   assert.notEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(2, 0, large) }), 'overloaded')
 })
 
-test('a flood of new filters stops neither those that are there nor new ones of other clients', () => {
+test('a flood of new filters blocks neither existing filters nor other callers', () => {
   const { ask } = keeper()
   const ids = Array.from({ length: 200 }, (_, n) => `0xa${n}`)
   for (const id of ids) ask({ ask: 'keep', id, record: recordOf(1) })
@@ -79,12 +79,12 @@ test('a flood of new filters stops neither those that are there nor new ones of 
     if (ask({ ask: 'keep', id: `0xb${n}`, record }) === 'overloaded') length /= 2
   }
   assert.deepEqual(ask({ ask: 'keep', id: '0xc', record: recordOf(1) }, 2), recordOf(1))
-  // Their places need more digits than before.
+  // Their positions now need more digits.
   for (const id of ids)
     assert.deepEqual(ask({ ask: 'keep', id, record: recordOf(1_000_000) }), recordOf(1_000_000))
 })
 
-test('an uninstalled filter gives its room back', () => {
+test('uninstalling a filter frees its quota', () => {
   const { ask } = keeper()
   const record = recordOf(1, 0, 'x'.repeat(replicaRpcLimits.filterRecordsBytesMax.value / 2))
   ask({ ask: 'keep', id: '0xa', record })

@@ -1,6 +1,6 @@
 /**
- * Keeps the records of polled filters for gateways (link/filter-records.ts), in the memory of this thread. Of
- * the filters that are not polled, the one with the oldest answer expires first.
+ * In-memory store for the records of polling filters, which gateways share through replicas
+ * (link/filter-records.ts). Filters that are not polled expire, least recently polled first.
  */
 import { fromUtf8 } from '#lib/bytes.ts'
 import { type ClientKey, Room } from '#lib/fairness/room.ts'
@@ -18,14 +18,18 @@ const RECORD_BYTES = 500
 interface Kept {
   /** Undefined once the filter was uninstalled. */
   readonly record: FilterRecord | undefined
-  /** When its last answer was taken. */
+  /** When the filter was last polled. */
   readonly placedMs: number
   readonly dueMs: number
   readonly bytes: number
-  /** The client that brought the record here. */
+  /** The caller that first stored the record, and whose quota it uses. */
   readonly client: ClientKey
 }
 
+/**
+ * Creates an empty filter store, and returns the handler for gateways' requests to read, update or uninstall
+ * a filter.
+ */
 export function createFilterKeeper(clock: Clock): Answering<undefined> {
   /** In order of expiry. */
   const filters = new Map<string, Kept>()
@@ -66,7 +70,7 @@ export function createFilterKeeper(clock: Clock): Answering<undefined> {
       const fresh = { record, placedMs: clock.nowMs() - record.ageMs, bytes: RECORD_BYTES + body.length }
       const isNews = known === undefined || (known.record !== undefined && known.record.reads < record.reads)
       const newest = isNews ? fresh : known
-      // The place of a known filter may need a few bytes more than before.
+      // An existing filter is always updated, even if its new position needs a few more bytes.
       if (known === undefined && !room.admits(asker.client, newest.bytes)) return { kind: 'overloaded' }
       put(id, { ...newest, client: (known ?? asker).client })
     }

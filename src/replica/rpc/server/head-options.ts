@@ -1,4 +1,7 @@
-/** Options that change which head a replica names at a feed position. A gateway asks only replicas in which they are the same. */
+/**
+ * Selects the options that affect which head a replica reports at a feed position. A gateway uses only
+ * replicas that agree on them.
+ */
 export function headOptions({
   serve,
   prove,

@@ -3,7 +3,7 @@ import test from 'node:test'
 import type { Snapshot } from '#store/snapshot.ts'
 import { indexFill } from './link-status.ts'
 
-test('an index has a line with an estimate only while it is far behind', () => {
+test('indexProgress reports progress and an estimate only while the log index is far behind', () => {
   const heads = { head: { number: 2_000 } } as Snapshot['heads']
   const at = (indexed: number) => indexFill({ heads, indexed, chainFrom: 1_001 }, { indexUs: () => 4_000 })
   assert.deepEqual(at(1_250), { what: 'index', permille: 250, secondsLeft: 3 })

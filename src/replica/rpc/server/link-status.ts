@@ -1,6 +1,6 @@
 /**
- * The status that a replica sends to its gateways at each change. Above all, it says whether the replica may
- * be asked.
+ * Builds the status that a replica sends to its gateways on every change. Most importantly, it reports
+ * whether the replica is ready for requests.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Clock } from '#io/clock.ts'
@@ -11,7 +11,7 @@ import type { Store } from '#store/store.ts'
 import type { Fill, ReplicaStatus } from '#link/codec/link.ts'
 import type { Board } from '#store/progress/shared-status.ts'
 
-/** The index is always a few blocks behind, which is not worth reporting. */
+/** The log index always lags by a few blocks, which is not worth reporting. */
 const INDEX_LAG_BLOCKS_MAX = 128
 
 export interface LinkStatusParts {
@@ -21,10 +21,11 @@ export interface LinkStatusParts {
   /** Heads that were decided since the last status. */
   readonly decided: readonly HeadContext[]
   readonly clock: Pick<Clock, 'wallMs'>
-  /** True if memory is short. */
+  /** True under memory pressure. */
   readonly isShort?: boolean
 }
 
+/** Reads the replica's current status from a store snapshot and the shared status. */
 export function linkStatus({
   store,
   board,
@@ -79,7 +80,10 @@ function stateFill({ next, secondsLeft }: CopyMark): Fill {
   return { what: 'state', permille: Math.floor(1_000 * shareBelow(next)), secondsLeft }
 }
 
-/** The index of logs is far behind only after catching up. Older blocks come with their index. */
+/**
+ * Reports the progress of the log index if it is far behind, which happens only after catch-up. Backfilled
+ * blocks are indexed as they are stored.
+ */
 export function indexFill(
   { heads: { head }, indexed, chainFrom }: Pick<Snapshot, 'heads' | 'indexed' | 'chainFrom'>,
   board: Pick<Board, 'indexUs'>,

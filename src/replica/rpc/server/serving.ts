@@ -1,7 +1,9 @@
 /**
- * An answer thread: receives the applier's news and serves all requests. Until the store exists (a new
- * replica waits for its feed), the thread answers that it is not ready. After that, HTTP and the link answer
- * from snapshots, and the link reports each change to gateways.
+ * The service that runs on each RPC thread: receives the applier's notifications and serves HTTP, WebSocket
+ * and link requests.
+ *
+ * A new replica has no store until it has read its feed, and responds "not ready" until then. Afterwards,
+ * requests are served from store snapshots, and the link reports every change to the gateways.
  */
 import { type HeadMove, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
@@ -47,30 +49,30 @@ import { linkStatus } from './link-status.ts'
 
 export interface ServingOptions extends AnswererOptions {
   readonly id: string
-  /** Where gateways connect to this thread. */
+  /** The address at which gateways connect to this thread. */
   readonly link: string
   /** The cluster's secret; undefined if the cluster runs on this machine alone. */
   readonly secret: string | undefined
-  /** The level of proof from which a block counts as verified. */
+  /** The proof level at which a block counts as verified. */
   readonly prove: string
-  /** Answer threads of this replica, each with a stream of its own (1 by default). */
+  /** The number of RPC threads in this replica, each with its own link stream. Default: 1. */
   readonly streams?: number
   readonly bodyBytesMax: number
-  /** Limit of one client's requests at this thread. */
+  /** Limit on one caller's concurrent requests on this thread. */
   readonly callerRequestsMax: number
   readonly trustedProxies?: readonly string[]
 }
 
 export interface ServingParts {
-  /** Called once the applier says that the store is there. */
+  /** Called once the applier reports that the store exists. */
   readonly openStore: () => Store
-  /** From the genesis file. If undefined, the store has the rules of its chain. */
+  /** The chain config from the genesis file. If undefined, it is read from the store. */
   readonly config: ChainConfig | undefined
-  /** See AnswerContext. */
+  /** See `RpcContext`. */
   readonly missed?: AnswererParts['missed']
-  /** Answers members that take state from this replica; undefined if it has no copier. */
+  /** Serves state sync requests from other members. Undefined if this replica has no state syncer. */
   readonly giveState?: LinkPortParts['state']
-  /** Where compute threads leave long traces. */
+  /** The spool files to which compute workers write large traces. */
   readonly spools?: Spools
   readonly board: Board
   readonly applier: Mailbox<AnswererAsks, ApplierNews>
@@ -79,33 +81,36 @@ export interface ServingParts {
   readonly random: Random
   readonly log: Logger
   readonly meter: Meter
-  /** Without a guard, memory never counts as short. */
+  /** If absent, memory pressure is never reported. */
   readonly memory?: MemoryGuard
-  /** Undefined if nothing is traced. */
+  /** Undefined if request tracing is disabled. */
   readonly tracer?: Tracer | undefined
   readonly renderMetrics: RenderMetrics
-  /** The queue of the compute threads, if there are any. */
+  /** The mailbox of the compute queue, if there are compute workers. */
   readonly compute?: Mailbox<ComputeAsk, ComputeReply> | undefined
   /** Resolves when the thread that this one replaces has released the link's address. */
   readonly linkFree?: Promise<void>
 }
 
 export interface Serving {
-  /** For the HttpServer that the composition root listens with. */
+  /** The request handler for the HTTP server. */
   readonly handle: HttpHandler
   /** For WebSockets on the same port. */
   readonly sockets: SocketParts
   /** Runs before the HTTP handler. */
   readonly gate: HttpGate
-  /** Called when an answer breaks off after the handler has returned. */
+  /** Called when a streamed response fails after the handler has returned. */
   readonly onBroken: (cause: unknown) => void
-  /** Resolves when the store is there, or the scope is closed. */
+  /** Resolves when the store is open or the scope is closed. */
   readonly storeOpened: Promise<void>
-  /** Nothing new is taken from gateways, and this thread is not ready any more. */
+  /** Stops accepting requests from gateways, and marks this thread as not ready. */
   drain(): Draining
 }
 
-/** Resolves at once; the link opens when the store is there, because its greeting names the cluster. */
+/**
+ * Starts the RPC service of one thread, and resolves without waiting for the store. The link opens once the
+ * store exists, because its handshake identifies the cluster.
+ */
 export async function startServing(
   options: ServingOptions,
   parts: ServingParts,
@@ -136,12 +141,12 @@ export async function startServing(
       const waiting = asked.get(news.nonce)
       asked.delete(news.nonce)
       if (news.next === undefined)
-        waiting?.fail(new Fault('feed/lost', 'the feed cannot be asked for its end'))
+        waiting?.fail(new Fault('feed/lost', 'cannot query the end position of the feed'))
       else waiting?.settle(news.next)
     } else {
       for (const wake of once) wake()
       once.clear()
-      // With `--serve verified` a head is told only once it is proven, whatever was decided.
+      // With `--serve verified`, a head is reported only once it is proven, regardless of fork choice.
       decided = options.serve === 'eager' ? (news.decided ?? []) : []
       moves = [...moves, ...(news.moves ?? [])].slice(-MOVES_KEPT_MAX)
       for (const changed of always) changed()
@@ -164,7 +169,7 @@ export async function startServing(
   let draining = false
   const lateStore = (): Store => {
     if (store === undefined)
-      throw new Fault('replica/not-ready', 'the store is not there yet: the feed has not been read')
+      throw new Fault('replica/not-ready', 'the store does not exist yet: waiting for the feed')
     return store
   }
   const answerer = createAnswerer(options, {
@@ -235,7 +240,7 @@ export async function startServing(
     gate,
     onBroken(cause) {
       responsesAborted.add(1)
-      parts.log.warn('an answer broke off', { error: messageOf(cause), code: faultCode(cause) })
+      parts.log.warn('streamed response aborted', { error: messageOf(cause), code: faultCode(cause) })
     },
     storeOpened: storeOpened.promise,
     drain() {

@@ -1,13 +1,16 @@
-/** State that a call read and this replica does not have: from an answer or compute thread to the thread that fetches it. */
+/**
+ * State keys that a call read but this replica lacks. RPC threads and compute workers send them to the state
+ * fetcher.
+ */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Hex } from '#lib/bytes.ts'
 
 export interface ColdKeys {
-  /** The block that the store began at, which names its base. */
+  /** The store's start block, which identifies its base state. */
   readonly first: BlockHash
-  /** A block of the chain that the replica has applied. The keys have had one value since the store began. */
+  /** A canonical block that the replica has applied. The keys have not changed since the start block. */
   readonly block: BlockHash
-  /** In that block's header. */
+  /** The state root of `block`. */
   readonly stateRoot: Uint8Array
   readonly keys: readonly ColdKey[]
 }

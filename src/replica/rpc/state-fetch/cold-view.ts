@@ -1,7 +1,7 @@
 /**
- * The state at a block, in a store that began without state. The view reports each missing key, so that the
- * next call finds it. Missing code is known by its hash, but is fetched by the address of an account that has
- * it.
+ * A state view for a partial-state store. It reports each missing key, so that the key can be fetched before
+ * the next call. Code is looked up by hash but fetched by address, so the view remembers the contracts that
+ * it has read.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
@@ -9,7 +9,7 @@ import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import type { ColdKey, ColdKeys } from './cold-keys.ts'
 
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
-/** Offset within the 72 bytes of an account. */
+/** Offset of the code hash in the 72-byte account record. */
 const CODE_HASH_AT = 40
 
 export class ColdView implements StateView {

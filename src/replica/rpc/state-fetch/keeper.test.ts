@@ -24,7 +24,7 @@ const CODE = utf8('code')
 const SLOT = bigintTo(7n, 32)
 const SLOT_TEXT = toHex(SLOT)
 
-/** A contract with one slot is all of the state. */
+/** The whole state is one contract with one slot. */
 const storage = trieNodes([{ key: keccak256(SLOT), value: encodeRlp(Uint8Array.of(9)) }])
 const storageRoot = keccak256((storage.find(({ path }) => path.length === 0) as { rlp: Uint8Array }).rlp)
 const leaf = encodeRlp([Uint8Array.of(1), Uint8Array.of(5), storageRoot, keccak256(CODE)])
@@ -61,13 +61,13 @@ async function kept(ask: AskClient, keys: readonly ColdKey[], atNextBlock: reado
 
 const CONTRACT_SLOT: ColdKey = { kind: 'slot', address: toHex(CONTRACT), slot: SLOT_TEXT }
 const ACCOUNT: ColdKey = { kind: 'account', address: toHex(CONTRACT) }
-/** As many accounts as are fetched at once, so the next one waits. */
+/** Enough accounts to reach the fetch concurrency limit, so that the next one queues. */
 const busy = Array.from(
   { length: 8 },
   (_, i): ColdKey => ({ kind: 'account', address: toHex(makeAddress(100 + i)) }),
 )
 
-test('missed keys are fetched with the code, and an absent account is kept as absent', async () => {
+test('StateFetcher stores missing keys with their code, and records absent accounts as absent', async () => {
   const keys: ColdKey[] = [ACCOUNT, CONTRACT_SLOT, { kind: 'account', address: toHex(NOBODY) }]
   assert.deepEqual(await kept(honest, keys), {
     ...{ contract: Lookup.found, balance: 5, slot: Lookup.found, value: 9 },
@@ -75,7 +75,7 @@ test('missed keys are fetched with the code, and an absent account is kept as ab
   })
 })
 
-test('nothing of a client is kept that does not lead to the state root of the block', async () => {
+test('StateFetcher stores nothing whose proof does not match the state root', async () => {
   const altered: AskClient = async (method, params) => {
     const answer = (await honest(method, params)) as { accountProof: Hex[]; storageProof: object[] }
     const [first] = answer.accountProof
@@ -87,7 +87,7 @@ test('nothing of a client is kept that does not lead to the state root of the bl
   assert.deepEqual(await kept(altered, [ACCOUNT, CONTRACT_SLOT]), { ...missing, balance: 0, value: 0 })
 })
 
-test('a code with another hash is not kept, nor anything where no client can be asked', async () => {
+test('StateFetcher stores no code with a wrong hash, and nothing if no execution client is reachable', async () => {
   const wrongCode: AskClient = (method, params) =>
     method === 'eth_getCode' ? Promise.resolve('0x00') : honest(method, params)
   const found = await kept(wrongCode, [ACCOUNT, CONTRACT_SLOT])
@@ -95,7 +95,7 @@ test('a code with another hash is not kept, nor anything where no client can be 
   assert.equal((await kept(async () => undefined, [ACCOUNT, CONTRACT_SLOT])).contract, Lookup.missing)
 })
 
-test('the same account is asked for once, with all slots that were missed meanwhile', async () => {
+test('StateFetcher merges the queued slots of an account into one request', async () => {
   const asked: unknown[] = []
   const other = toHex(bigintTo(8n, 32))
   const ask: AskClient = (method, params) => {
@@ -107,7 +107,7 @@ test('the same account is asked for once, with all slots that were missed meanwh
   assert.equal(asked.length, 9)
 })
 
-test('a value is kept only from a block at which its key was missed', async () => {
+test('StateFetcher stores a value only from a block at which its key was missing', async () => {
   const slotAlone = await kept(honest, [CONTRACT_SLOT])
   assert.deepEqual([slotAlone.slot, slotAlone.contract], [Lookup.found, Lookup.missing])
   const overtaken = await kept(honest, [...busy, CONTRACT_SLOT], [ACCOUNT])

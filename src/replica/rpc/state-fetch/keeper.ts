@@ -1,7 +1,9 @@
 /**
- * Fetches state that calls have missed, proves it, and keeps it in the base. The call itself does not wait: a master's
- * client answers it whole. The next call that reads the same state is answered here. A value is kept only from a block
- * at which its key was missed. At any later block the key may have changed, and an older snapshot would read the new value.
+ * Fetches missing state on demand, verifies its Merkle proofs, and writes it to the base state.
+ *
+ * The call that missed the state does not wait: it is forwarded to a master's execution client, and the next
+ * call that reads the same state is served locally. A value is stored only from a block at which its key was
+ * missing. At a later block the key may have changed, and an older snapshot would then read the new value.
  */
 import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
@@ -16,18 +18,21 @@ import { provenAccount } from './proven-keys.ts'
 const ACCOUNTS_MAX = 10_000
 /** Concurrent fetches of missing accounts. */
 const FETCHES_MAX = 8
-/** geth's limit of one eth_getProof. */
+/** geth's limit on the slots in one eth_getProof. */
 const SLOTS_MAX = 1_024
 
-/** Asks an execution client; undefined if none can answer now. */
+/** Calls a JSON-RPC method on an execution client. Resolves to undefined if no result is available. */
 export type AskClient = (method: string, params: readonly unknown[]) => Promise<unknown>
 
 export interface Keeper {
-  /** Fetches the keys in the background. Above the limit they are dropped: a later call misses them again. */
+  /**
+   * Queues keys for background fetching. Keys above the limit are dropped, and a later call reports them
+   * again.
+   */
   want(cold: ColdKeys): void
-  /** Fetches the keys now, for a trace that waits. False if some are not kept. */
+  /** Fetches keys immediately, for a waiting trace. Resolves to false if some were not stored. */
   fetch(cold: ColdKeys, isWanted: () => boolean): Promise<boolean>
-  /** Keeps state that is proven already. False if the base cannot be written. */
+  /** Stores state that is already verified. Returns false if the base state cannot be written. */
   keep(first: ColdKeys['first'], found: readonly Found[]): boolean
 }
 
@@ -37,6 +42,10 @@ interface Wanted extends Omit<ColdKeys, 'keys'> {
   isAccountMissed: boolean
 }
 
+/**
+ * Creates a fetcher that requests state with eth_getProof and eth_getCode, and writes the verified values to
+ * `base`.
+ */
 export function createKeeper({
   base,
   ask,
@@ -48,13 +57,16 @@ export function createKeeper({
   readonly log: Logger
   readonly kept: Counter
 }): Keeper {
-  /** By address. The newest request decides the block, because clients prune the state of old blocks. */
+  /**
+   * Queued fetches by address. The newest request decides the block, because execution clients prune old
+   * state.
+   */
   const waiting = new Map<Hex, Wanted>()
   let running = 0
 
   const failed = (thrown: unknown, address?: Hex): false => {
     if (faultCode(thrown) === undefined) throw thrown
-    log.warn('state from before the feed could not be kept', { address, why: messageOf(thrown) })
+    log.warn('cannot verify or store fetched state', { address, why: messageOf(thrown) })
     return false
   }
   const keep: Keeper['keep'] = (first, found) => {
@@ -96,7 +108,7 @@ export function createKeeper({
   return {
     keep,
     async fetch({ keys, ...place }, isWanted) {
-      // In parts, so that no account has too many slots.
+      // Fetch in chunks, so that no account exceeds the slot limit.
       for (let at = 0; at < keys.length; at += SLOTS_MAX) {
         const part = new Map<Hex, Wanted>()
         addTo(part, { ...place, keys: keys.slice(at, at + SLOTS_MAX) })

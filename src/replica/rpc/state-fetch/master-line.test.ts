@@ -10,7 +10,7 @@ import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createMasterLine } from './master-line.ts'
 
-test('a replica leaves a master whose client does not answer, and stays with the next one', async () => {
+test('the master client fails over when an execution client does not respond, and stays with the next master', async () => {
   const clock = createVirtualClock()
   const parts = { clock, random: createPrng(1), transport: createMemoryTransport(clock), log: silent }
   const chain = { cluster: 'c', chainId: 1, generation: 1, genesisHash: `0x${'00'.repeat(32)}` as BlockHash }

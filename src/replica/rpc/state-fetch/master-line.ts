@@ -1,7 +1,7 @@
 /**
- * A replica's connection to the masters, for reads of state from before the feed. The first request opens it.
- * If it is lost or gives no answer, the replica connects to the next master. A request that finds no master
- * is not retried: a later call asks again.
+ * A replica's client for querying execution clients through the masters, used to read data that predates the
+ * feed. It connects on the first request, and fails over to the next master if the connection is lost or
+ * returns no response. A failed request is not retried, since a later call requests the data again.
  */
 import { utf8 } from '#lib/bytes.ts'
 import type { Chunks } from '#lib/chunks.ts'
@@ -23,10 +23,14 @@ export interface MasterLineParts {
   readonly random: Random
   readonly chunks: Chunks
   readonly log: Logger
-  /** Aborted when the replica ends. */
+  /** Aborted when the replica shuts down. */
   readonly signal: AbortSignal
 }
 
+/**
+ * Creates a function that sends a JSON-RPC call through one of `options.masters`. It resolves to the call's
+ * result, or to undefined if the call fails or no master responds.
+ */
 export function createMasterLine(
   options: {
     readonly name: string
@@ -61,7 +65,7 @@ export function createMasterLine(
       return link
     } catch (thrown) {
       if (!(thrown instanceof Fault)) throw thrown
-      parts.log.debug('a master cannot be asked for state from before the feed', {
+      parts.log.debug('cannot connect to master to fetch missing state', {
         address,
         why: messageOf(thrown),
       })

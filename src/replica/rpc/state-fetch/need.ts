@@ -1,17 +1,18 @@
 /**
- * Messages between a trace that misses state, in a compute thread, and the thread that can fetch it
- * (supply/).
+ * Messages between a trace that misses state on a compute worker, and the thread that fetches that state
+ * (trace-state/state-supplier.ts).
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Found } from '#store/base-state/base.ts'
 import type { ColdKeys } from './cold-keys.ts'
 
-/** The number of a traced block, or the traced calls. */
+/** What is being traced: a block by its number, or calls. */
 type Subject = number | 'calls'
 
+/** What a trace needs before it can run again. */
 export type Need = { readonly of: Subject } & (
   | { readonly kind: 'witness'; readonly block: BlockHash }
-  /** The witness of the block has proven these. `first` is as in ColdKeys. */
+  /** State that the block's witness has proven, to be stored. `first` is as in `MissingKeys`. */
   | {
       readonly kind: 'keep'
       readonly block: BlockHash
@@ -23,14 +24,14 @@ export type Need = { readonly of: Subject } & (
   | { readonly kind: 'keys'; readonly cold: ColdKeys }
 )
 
-/** The outcome of a trace's last need. Answers of a client are JSON, and nothing in them is checked yet. */
+/** The result of a trace's last request for state. JSON from the execution client is not verified yet. */
 export type Supplied = { readonly of?: Subject } & (
   | { readonly kind: 'nothing' }
   | { readonly kind: 'witness'; readonly json: unknown }
-  /** The client has no witness of the block. It keeps the states from block `oldestState` on. */
+  /** The execution client has no witness for the block. It retains state from block `oldestState` on. */
   | { readonly kind: 'noWitness'; readonly oldestState: number }
   | { readonly kind: 'prestates'; readonly jsons: readonly unknown[] }
 )
 
-/** Meets the needs of one trace, one at a time. Undefined: the trace cannot be helped any further. */
+/** Fetches what one trace needs, one request at a time. Resolves to undefined if no more can be supplied. */
 export type Supply = (need: Need, signal: AbortSignal) => Promise<Supplied | undefined>

@@ -1,6 +1,6 @@
 /**
- * Accounts and slots of one block, from a client's eth_getProof. Each is proven against the state root that the feed
- * gave: a wrong node has another hash and is never found, so a client cannot lie, only fail.
+ * Verifies an execution client's eth_getProof result against the state root from the feed. A wrong trie node
+ * has a different hash and is never found, so a faulty client can cause a failure but never a wrong value.
  */
 import { ancestorsOf } from '#chain/proof/ancestors.ts'
 import { ProvenState } from '#chain/proof/proven-state.ts'
@@ -17,6 +17,8 @@ export interface ProvenAccount {
 }
 
 /**
+ * Extracts the verified account and slot values from a proof.
+ *
  * @param proof the result of eth_getProof for `address` and `slots`
  * @throws Fault replica/bad-proof, chain/malformed, chain/rlp
  */
@@ -61,7 +63,7 @@ function known(lookup: Lookup, address: Hex): boolean {
   if (lookup !== Lookup.missing) return lookup === Lookup.found
   throw new Fault(
     'replica/bad-proof',
-    `a client's proof of ${address} does not lead to the state root of its block`,
+    `the execution client's proof for ${address} does not match the block's state root`,
     {
       address,
     },

@@ -29,20 +29,20 @@ function rig(answers: Readonly<Record<string, unknown>> = {}) {
   }
 }
 
-test('many traces of one block cost the client one witness', async () => {
+test('concurrent traces of one block share one witness request', async () => {
   const { asked, begin } = rig({ debug_executionWitness: 'nodes' })
   for (const supplied of await Promise.all(Array.from({ length: 10 }, () => begin()(WITNESS, signal))))
     assert.deepEqual(supplied, { of: 7, kind: 'witness', json: 'nodes' })
   assert.equal(asked.length, 1)
 })
 
-test('without a witness a trace hears which states the client keeps, if the client says so', async () => {
+test('without a witness, the supplier returns the oldest state that the execution client reports', async () => {
   const { begin } = rig({ eth_capabilities: { state: { oldestBlock: '0x9' } } })
   assert.deepEqual(await begin()(WITNESS, signal), { of: 7, kind: 'noWitness', oldestState: 9 })
   assert.deepEqual(await rig().begin()(WITNESS, signal), { of: 7, kind: 'nothing' })
 })
 
-test('a trace gets no more after its rounds, after its time, or when its user is gone', async () => {
+test('the supplier gives up after its round limit, after its timeout, or on abort', async () => {
   const { asked, begin, clock } = rig()
   const [eager, slow] = [begin(), begin()]
   for (let i = 0; i < FETCH_ROUNDS_MAX; i++) assert.ok(await eager(KEYS, signal))
@@ -53,7 +53,7 @@ test('a trace gets no more after its rounds, after its time, or when its user is
   assert.deepEqual(asked, [])
 })
 
-test('a witness that does not come delays no other trace while there is room', async () => {
+test('a stalled witness request does not delay other traces below the concurrency limit', async () => {
   const { begin } = rig({ debug_executionWitness: new Promise(() => {}) })
   void begin()(WITNESS, signal)
   for (let i = 0; i < 2 * CONCURRENT_FETCHES_MAX; i++) assert.ok(await begin()(KEYS, signal))

@@ -1,6 +1,7 @@
 /**
- * Meets the needs of traces that miss state (traced-state.ts): it asks a master's client, and writes the base. A trace
- * holds no compute thread meanwhile. Traces of the same block share one witness.
+ * Supplies missing state to traces (see traced-state.ts): queries a master's execution client and writes the
+ * verified values to the base state. A waiting trace does not occupy a compute worker, and traces of the same
+ * block share one witness.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Clock } from '#io/clock.ts'
@@ -21,7 +22,10 @@ export interface SupplierParts {
   readonly clock: Clock
 }
 
-/** @returns a function that creates the supply of one trace */
+/**
+ * Creates a factory that returns one `StateSupplier` per trace. Each supplier has its own timeout and round
+ * limit, and all share one concurrency limit.
+ */
 export function createSupplier(parts: SupplierParts): () => Supply {
   const meet = createMeeting(parts)
   const inTurn = createTurns()
@@ -31,7 +35,7 @@ export function createSupplier(parts: SupplierParts): () => Supply {
     return async (need, signal) => {
       if (need.kind === 'keys' && ++rounds > FETCH_ROUNDS_MAX) return undefined
       const isWanted = (): boolean => !signal.aborted && parts.clock.nowMs() <= untilMs
-      // Proven state is kept in any case, so that the next attempt gets further.
+      // Always store proven state, so that the next attempt gets further.
       const supplied = await inTurn(async () =>
         need.kind === 'keep' || isWanted() ? meet(need, isWanted) : undefined,
       )
@@ -40,7 +44,7 @@ export function createSupplier(parts: SupplierParts): () => Supply {
   }
 }
 
-/** Runs a few tasks at a time, in the order of their arrival. The queue of heavy calls limits how many wait. */
+/** Creates a FIFO concurrency limiter. The compute queue bounds how many tasks can wait. */
 function createTurns() {
   const waiting: (() => void)[] = []
   let tasks = 0
@@ -56,7 +60,7 @@ function createTurns() {
 }
 
 function createMeeting({ ask, keeper }: SupplierParts) {
-  /** Each witness is held from its request until the block's state is stored. */
+  /** Each witness is cached from its request until the block's state is stored. */
   const witnesses = new Map<BlockHash, Promise<unknown>>()
   const witnessOf = async (block: BlockHash): Promise<Supplied> => {
     const asked = witnesses.get(block) ?? ask('debug_executionWitness', [block])

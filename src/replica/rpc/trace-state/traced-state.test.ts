@@ -32,13 +32,13 @@ function witnessOf({ header, view }: World): Supplied {
   }
 }
 
-/** A store that began at the world's block without its state. */
+/** A partial-state store that starts at the world's block. */
 function replica() {
   const base = openBase(memoryKeyValue())
   const store = openStore(memoryKeyValue(), { compress: stored, base })
   const identity = { ...createChainBuilder().identity, genesisHash: world.header.hash }
   store.initialise(identity, { header: world.header, hashesBelow: new Uint8Array(0) })
-  /** Undefined if the run needs nothing. */
+  /** Runs a trace and returns the forward that it throws, or undefined if it needs no state. */
   const wish = (supplied: Supplied, run = runBlock): ForwardWanted | undefined => {
     const snapshot = store.snapshot()
     try {
@@ -74,7 +74,7 @@ function runBlock(context: AnswerContext): void {
   assert.ok(!('reason' in stateBeforeTransaction({ ...replay, view: stateOfBlock(context, replay) }, 1)))
 }
 
-test('one witness gives a block all the state that it reads', () => {
+test('one witness supplies all the state that a block reads', () => {
   const { base, wish } = replica()
   assert.equal(wish({ kind: 'nothing' })?.need?.kind, 'witness')
   const need = wish(witnessOf(world))?.need
@@ -83,7 +83,7 @@ test('one witness gives a block all the state that it reads', () => {
   assert.equal(wish({ kind: 'nothing' }), undefined)
 })
 
-test('a witness of another state or a garbled one gives nothing, and is not asked for again', () => {
+test('a mismatched or malformed witness supplies nothing and is not requested again', () => {
   const { wish } = replica()
   for (const supplied of [witnessOf(worldWith(7n)), { of: 1, kind: 'witness', json: null } as const]) {
     const need = wish(supplied)?.need
@@ -92,7 +92,7 @@ test('a witness of another state or a garbled one gives nothing, and is not aske
   assert.equal(wish({ of: 1, kind: 'nothing' })?.need?.kind, 'keys')
 })
 
-test('a block that is too old for a witness is refused with the range', () => {
+test('a block that is too old for a witness is rejected with the available range', () => {
   const { wish } = replica()
   assert.match(
     JSON.stringify(wish({ of: 1, kind: 'noWitness', oldestState: 1 })?.otherwise),
@@ -101,7 +101,7 @@ test('a block that is too old for a witness is refused with the range', () => {
   assert.equal(wish({ of: 1, kind: 'noWitness', oldestState: 0 })?.need?.kind, 'keys')
 })
 
-test('a call takes keys from the prestate tracer, and no values', () => {
+test('a traced call takes only keys from the prestate tracer, never values', () => {
   const { wish } = replica()
   const call = (context: AnswerContext): void =>
     void stateOfCalls(context, 0, [{ call: {} }])?.account(address(1), new Uint8Array(72))

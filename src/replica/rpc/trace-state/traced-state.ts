@@ -1,10 +1,11 @@
 /**
- * The state of a trace in a store that began without one. A trace reads the store alone. At the first missing key it
- * ends with a need, the supplier fills the base, and the trace runs again.
+ * State views for tracing on a partial-state store. A trace reads only the store. At the first missing key it
+ * aborts with a `StateNeed`, the supplier adds to the base state, and the trace runs again.
  *
- * A block needs its witness. The block runs once on it, and the keys that the store lacked go into the base. A call
- * asks the client's prestate tracer which keys it reads, and those are fetched with proofs. Any key that is still
- * missing then is fetched alone. So the client's word names keys, and never gives a value.
+ * A block trace requests the block's witness, executes the block on it once, and stores the keys that were
+ * missing. A call trace gets the keys that it reads from the execution client's prestate tracer, and fetches
+ * them with proofs. Any key that is still missing is then fetched individually. Unverified data from the
+ * client therefore only selects keys, and never provides a value.
  */
 import { witnessFromJson } from '#chain/block/witness.ts'
 import { ancestorsOf } from '#chain/proof/ancestors.ts'
@@ -31,12 +32,13 @@ import {
 const KEYS_MAX = 4_096
 /** Calls of one trace_callMany that are sent to the client's prestate tracer. */
 const CALLS_MAX = 32
-/** Offset within the 72 bytes of an account. */
+/** Offset of the code hash in the 72-byte account record. */
 const CODE_HASH_AT = 40
 
 /**
- * The state of the block's parent; `replay.view` if nothing can be supplied.
- * @throws ForwardWanted, as the view does
+ * Returns the parent state for tracing a block, or `replay.view` if missing state cannot be supplied.
+ *
+ * @throws ForwardRequired, as does the returned view at a missing key
  */
 export function stateOfBlock(context: AnswerContext, replay: Omit<Replay, 'pace'>): StateView {
   const { supplied, snapshot } = context
@@ -62,7 +64,7 @@ export function stateOfBlock(context: AnswerContext, replay: Omit<Replay, 'pace'
   })
 }
 
-/** A call and its overrides, as the user wrote them. */
+/** A call and its overrides, as raw JSON from the request. */
 export interface WrittenCall {
   readonly call: unknown
   readonly stateOverrides?: unknown
@@ -70,8 +72,8 @@ export interface WrittenCall {
 }
 
 /**
- * The state after block `number` for these calls; undefined if nothing can be supplied.
- * @throws ForwardWanted, as the view does
+ * Returns the state after block `number` for tracing these calls, or undefined if missing state cannot be
+ * supplied. The view throws `ForwardRequired` at a missing key.
  */
 export function stateOfCalls(
   context: AnswerContext,
@@ -101,12 +103,15 @@ export function stateOfCalls(
   })
 }
 
-/** If the need is not met, a master's client is asked for the trace. */
+/** Builds the signal to fetch state. If the fetch fails, the trace is forwarded to an execution client. */
 function needing(need: Need): ForwardWanted {
   return new ForwardWanted(coldState().otherwise, need)
 }
 
-/** The state that the block reads and the store lacks, if the witness proves it against the parent's root. */
+/**
+ * Returns the state that the block reads and the store lacks, as far as the witness proves it against the
+ * parent's root.
+ */
 function provenBy(json: unknown, replay: Replay, stateRoot: Uint8Array): readonly Found[] {
   const { block, view } = replay
   const found: Found[] = []
@@ -114,12 +119,12 @@ function provenBy(json: unknown, replay: Replay, stateRoot: Uint8Array): readonl
     const proven = new ProvenState(stateRoot, witnessFromJson(json), ancestorsOf(block.header, []))
     stateBeforeTransaction({ ...replay, view: filledFrom(view, proven, found) }, block.transactions.length)
   } catch (thrown) {
-    if (faultCode(thrown)?.startsWith('chain/') !== true) throw thrown // a garbled witness proves no more
+    if (faultCode(thrown)?.startsWith('chain/') !== true) throw thrown // a malformed witness proves nothing further
   }
   return found
 }
 
-/** Adds to `found` what only `proven` has. */
+/** Returns a view that falls back from `view` to `proven`, and appends each fallback value to `found`. */
 function filledFrom(view: StateView, proven: StateView, found: Found[]): StateView {
   return {
     account(address, out) {
@@ -148,7 +153,7 @@ function filledFrom(view: StateView, proven: StateView, found: Found[]): StateVi
   }
 }
 
-/** The keys that these results of the prestate tracer name, and the view lacks. */
+/** Lists the keys in these prestate tracer results that the view lacks. */
 function missingOf(prestates: readonly unknown[], view: StateView): readonly ColdKey[] {
   const keys: ColdKey[] = []
   const out = new Uint8Array(ACCOUNT_BYTES)
@@ -166,7 +171,7 @@ function missingOf(prestates: readonly unknown[], view: StateView): readonly Col
   return keys.slice(0, KEYS_MAX)
 }
 
-/** The members of an object whose names are hex of this many bytes. */
+/** Returns the entries of an object whose keys are hex strings of the given byte length. */
 function hexEntries(json: unknown, bytes: number): (readonly [Uint8Array, unknown])[] {
   return Object.entries(isPlainObject(json) ? json : {})
     .filter(([name]) => name.length === 2 + 2 * bytes && /^0x[0-9a-f]+$/i.test(name))

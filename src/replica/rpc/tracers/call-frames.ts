@@ -1,4 +1,6 @@
-/** The frames of a transaction as a tree, with their failures in geth's words (eth/tracers/native/call.go). */
+/**
+ * Builds the tree of a transaction's call frames, with geth's error messages (eth/tracers/native/call.go).
+ */
 import type { EvmLog } from '#wasm/evm-values.ts'
 import { type EnteredFrame, FRAME_OPCODE, type LeftFrame, type RunWatcher } from '#wasm/run-watcher.ts'
 import { haltText } from '#evm/error-text/halt-text.ts'
@@ -8,9 +10,9 @@ import type { Traced } from './tracer.ts'
 export const REVERTED = 'execution reverted'
 
 export interface FrameLog extends EvmLog {
-  /** Within the block. */
+  /** The log's index within the block. */
   readonly index: number
-  /** Subcalls of the frame that were made before it. */
+  /** The number of subcalls that the frame made before this log. */
   readonly position: number
 }
 
@@ -19,26 +21,26 @@ export interface Frame extends EnteredFrame {
   readonly logs: FrameLog[]
   gasUsed: bigint
   output: Uint8Array
-  /** Undefined if it succeeded. */
+  /** Undefined if the frame succeeded. */
   error: string | undefined
 }
 
 export interface FrameTree {
   readonly frames: NonNullable<RunWatcher['frames']>
-  /** The transaction's own frame, after the run. */
+  /** Returns the top-level frame, once the transaction has run. */
   root(): Frame | undefined
 }
 
 export interface FrameOptions {
   readonly hasCalls: boolean
   readonly hasLogs: boolean
-  /** Asked as a frame ends: false leaves it out of its parent's calls. */
+  /** Called when a frame exits. Returning false omits it from its parent's calls. */
   readonly keeps?: (frame: Frame) => boolean
 }
 
 /**
- * Memory of a frame and of a log, without their data. They take more in a compute thread's heap than later in
- * JSON.
+ * Heap size of a frame and of a log, excluding their data. They take more space in a compute worker's heap
+ * than in the final JSON.
  */
 const FRAME_BYTES = 1_300
 const LOG_BYTES = 1_000

@@ -1,4 +1,4 @@
-/** geth's callTracer (eth/tracers/native/call.go): the frames of a transaction, nested. */
+/** geth's callTracer (eth/tracers/native/call.go): outputs a transaction's call frames as a nested tree. */
 import { JSON_TEXT, type JsonBytes, memberNames } from '#rpc/encode/json-bytes.ts'
 import { revertReason } from '#rpc/encode/revert.ts'
 import { type Frame, type FrameLog, isCreation, REVERTED, watchFrames } from './call-frames.ts'
@@ -32,7 +32,7 @@ export function createCallTracer(
   }
 }
 
-/** op-geth reports nothing about such a transaction but its gas. */
+/** Writes a failed deposit, for which op-geth reports only the gas. */
 function writeUnbegun(out: JsonBytes, { gasUsed, error }: Frame): void {
   out.text('{"from":').hex(new Uint8Array(20)).put(N.gas).integer(0).put(N.gasUsed).integer(gasUsed)
   out.text(`,"input":"0x","error":"${error}","type":"STOP"}`)

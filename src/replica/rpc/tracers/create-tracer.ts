@@ -1,4 +1,7 @@
-/** Creates the tracer that a request names, and parses its configuration as Go does. Errors are geth's. */
+/**
+ * Creates the tracer that a request selects. Its configuration is parsed as Go would parse it, with geth's
+ * errors.
+ */
 import { failed, type RpcFailure } from '#rpc/errors.ts'
 import type { TraceConfig } from '#rpc/decode/trace-config.ts'
 import { goKind } from '#rpc/decode/geth-hex.ts'
@@ -38,7 +41,11 @@ const TRACERS: Readonly<Record<string, Create>> = {
   },
 }
 
-/** @throws RpcFailure */
+/**
+ * Creates the named tracer, or the struct logger if the config names none.
+ *
+ * @throws RpcFailure if the tracer is not supported or its configuration is invalid
+ */
 export function createTracer({ tracer, tracerConfig, ...options }: TraceConfig, parts: TracerParts): Tracer {
   return tracer === undefined ? createStructLogger(options, parts) : named(tracer, tracerConfig ?? {}, parts)
 }
@@ -49,7 +56,9 @@ function named(name: string, config: unknown, parts: TracerParts): Tracer {
 }
 
 /**
- * An execution client would run any other tracer as JavaScript. So this comes before a call may go there.
+ * Rejects every tracer that is not built in. Call it before a request can be forwarded, because an execution
+ * client would run such a tracer as JavaScript.
+ *
  * @throws RpcFailure
  */
 export function refuseJavaScript({ tracer, tracerConfig }: TraceConfig): void {
@@ -61,7 +70,7 @@ export function refuseJavaScript({ tracer, tracerConfig }: TraceConfig): void {
 }
 
 const NATIVE_OF_GETH = /^(erc7562|keccak256Preimage)Tracer$/
-/** Further tracers that geth knows by name. */
+/** Tracers that geth has and Drover lacks. */
 const OF_GETH_ALONE =
   /^(unigram|bigram|trigram|evmdis|opcount|erc7562|keccak256Preimage)Tracer$|TracerLegacy$/
 
@@ -77,7 +86,7 @@ function refuseOthers(name: string): void {
   throw failed('server', `${what} not supported: use one of ${known}, or none`)
 }
 
-/** A struct of booleans. Unknown fields are ignored, and the first wrong one is the error. */
+/** Parses a Go struct of booleans. Unknown fields are ignored, and the first invalid field is reported. */
 function flags<const N extends string>(
   value: unknown,
   struct: string,
@@ -85,7 +94,7 @@ function flags<const N extends string>(
 ): { readonly [K in N]?: boolean } {
   if (value === null) return {}
   if (!isPlainObject(value)) throw wrongKind(value, `native.${struct}`)
-  if (Object.keys(value).length === 0) return {} // the usual case, for each transaction of a block
+  if (Object.keys(value).length === 0) return {} // fast path: this runs for each transaction of a block
   const read: { [K in N]?: boolean } = {}
   let error: RpcFailure | undefined
   for (const [name, given] of structFields(value, fieldNames(...names))) {

@@ -1,4 +1,7 @@
-/** The timeout of a traced transaction. As in geth, each transaction has its own. The whole call has one too. */
+/**
+ * Enforces trace timeouts. As in geth, each transaction has its own, and the call's overall timeout applies
+ * too.
+ */
 import type { Pace } from '#lib/pace.ts'
 import { durationMs } from '#rpc/decode/trace-config.ts'
 import { failed } from '#rpc/errors.ts'
@@ -6,12 +9,21 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { type AnswerContext, TimeOver } from '#replica/rpc/view/answer-context.ts'
 
 const CALL_TIME_OVER =
-  'execution timeout: the whole call took longer than this server allows (--rpc-evm-timeout), whatever its own timeout. Trace fewer blocks or transactions at once'
+  "execution timeout: the call exceeded this server's limit (--rpc-evm-timeout), which its own timeout cannot raise. Trace fewer blocks or transactions at once"
 
 export interface Deadline {
-  /** Asked while code runs. @throws RpcFailure `execution timeout`, and what the context's pace throws */
+  /**
+   * Called periodically during execution.
+   *
+   * @throws RpcFailure `execution timeout`, and whatever `context.pace` throws
+   */
   readonly pace: Pace
-  /** Before each transaction. @param timeout a Go duration @throws RpcFailure */
+  /**
+   * Starts the timeout of the next transaction.
+   *
+   * @param timeout a Go duration
+   * @throws RpcFailure if the duration is invalid
+   */
   start(timeout?: string): void
 }
 

@@ -1,4 +1,7 @@
-/** geth's flatCallTracer (eth/tracers/native/call_flat.go): the frames of a transaction as Parity lists them. */
+/**
+ * geth's flatCallTracer (eth/tracers/native/call_flat.go): outputs a transaction's call frames as a flat list
+ * in Parity's format.
+ */
 import { FRAME_OPCODE, type RunWatcher } from '#wasm/run-watcher.ts'
 import { precompilesOf } from '#evm/precompiles.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -25,12 +28,12 @@ type FlatTrace = Readonly<Record<string, Json | undefined>>
 
 export interface FlatFrames {
   readonly frames: NonNullable<RunWatcher['frames']>
-  /** After the run, in the order of their beginnings. */
+  /** Returns the traces in order of entry, once the transaction has run. */
   traces(ended: Ended): FlatTrace[]
 }
 
 interface FlatOptions extends FlatCallTracerConfig {
-  /** Keeps a call to a precompile that carries ether. geth hides it, Parity and Erigon do not. */
+  /** Includes precompile calls that transfer ether. geth hides them; Parity and Erigon do not. */
   readonly includePayments?: boolean
 }
 
@@ -61,7 +64,7 @@ export function watchFlatFrames(
 interface Flat {
   readonly place: ReturnType<typeof placeOf>
   readonly convertParityErrors: boolean
-  /** Each frame before its calls. */
+  /** The output in pre-order: each frame precedes its subcalls. */
   readonly traces: FlatTrace[]
 }
 

@@ -1,4 +1,4 @@
-/** Names of the instructions that begin frames. */
+/** Names of the opcodes that open a call frame. */
 import { FRAME_OPCODE } from '#wasm/run-watcher.ts'
 
 const NAMES: Readonly<Record<number, string>> = {

@@ -1,6 +1,6 @@
 /**
- * geth's prestateTracer (eth/tracers/native/prestate.go): the accounts and slots that a transaction touched, as
- * they were before it; in diff mode only those that changed, and what they became.
+ * geth's prestateTracer (eth/tracers/native/prestate.go): outputs the prior values of the accounts and slots
+ * that a transaction touched. In diff mode it outputs only those that changed, along with their new values.
  */
 import type { AccountValues, TouchedAccount, TouchedSlot } from '#wasm/run-watcher.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
@@ -72,7 +72,7 @@ function accountJson({ balance, nonce, code, codeHash }: AccountValues, slots: r
   }
 }
 
-/** The new values of what changed, or undefined if nothing did. */
+/** Returns the new values of the changed fields, or undefined if nothing changed. */
 function changeOf(
   { before, after }: TouchedAccount,
   slots: readonly TouchedSlot[],

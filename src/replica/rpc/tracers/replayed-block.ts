@@ -1,5 +1,6 @@
 /**
- * The blocks and states that traces begin with, with geth's errors if they are missing (eth/tracers/api.go).
+ * Loads the block and the state that a trace starts from, with geth's errors if they are missing
+ * (eth/tracers/api.go).
  */
 import { blockFromRlp, type SenderlessBlock } from '#chain/block/block-rlp.ts'
 import { decodeRlp } from '#chain/codec/rlp.ts'
@@ -23,8 +24,9 @@ import { createDeadline } from './deadline.ts'
 import type { Ended } from './tracer.ts'
 
 /**
- * The number of a block in the view. Fails with geth's error if there is none.
- * @throws RpcFailure, ForwardWanted, NotHereYet, Beside
+ * Resolves a selector to a block number, failing with geth's error if there is no such block.
+ *
+ * @throws RpcFailure, ForwardRequired, BlockNotYetServed, NonCanonicalBlock
  */
 export function numberOf(context: AnswerContext, where: BlockPlace): number {
   // As in geth, `requireCanonical` is ignored for a hash.
@@ -36,7 +38,7 @@ export function numberOf(context: AnswerContext, where: BlockPlace): number {
   throw failed('server', `block ${name} not found`)
 }
 
-/** The state after a block, for these calls. */
+/** Returns the state after a block, for tracing the given calls. */
 export function stateAfter(
   context: AnswerContext,
   number: number,
@@ -46,12 +48,12 @@ export function stateAfter(
   return { ...place, view: stateOfCalls(context, number, calls) ?? place.view }
 }
 
-/** The block, its rules and the state of its parent. */
+/** Loads what a replay needs: the block, its fork rules and its parent's state. */
 export function replayOf(context: AnswerContext, number: number): Omit<Replay, 'pace'> {
   if (number === 0) throw failed('server', 'genesis is not traceable')
   const parent = { kind: 'number', number: number - 1 } as const
   const { snapshot, config } = context
-  // A store with holes has the state of its first block, but not its body.
+  // A partial-state store has the state of its start block, but not its body.
   const isFirst =
     snapshot.hasHoles && parent.number === snapshot.headersFrom && parent.number >= snapshot.historyFrom
   const view = isFirst ? snapshot.stateAt(parent.number) : stateAt(context, parent).view
@@ -61,7 +63,10 @@ export function replayOf(context: AnswerContext, number: number): Omit<Replay, '
   return { ...replay, view: stateOfBlock(context, replay) }
 }
 
-/** Users often trace the transactions of a block one by one, and decoding it takes longer than running one. */
+/**
+ * Returns the decoded block from the cache. Callers often trace a block's transactions one by one, and
+ * decoding the block takes longer than running one of them.
+ */
 function keptBlock({ snapshot, cache }: AnswerContext, number: number): ReplayedBlock | undefined {
   return cache.get(`replayed ${snapshot.hashAt(number)}`, () => {
     const block = snapshot.block(number)
@@ -72,8 +77,8 @@ function keptBlock({ snapshot, cache }: AnswerContext, number: number): Replayed
 const DECODED_FACTOR = 8
 
 /**
- * Like `replayOf`, for a block that a user has sent. Its header must fit its parent, because it sets the
- * prices and the gas.
+ * Like `replayOf`, for an RLP block from the caller. Its header must be valid for its parent, because it sets
+ * the fees and the gas limit.
  */
 export function replayOfRlp(context: AnswerContext, rlp: Uint8Array): Omit<Replay, 'pace'> {
   const { header, transactions } = decodedBlock(rlp)
@@ -107,7 +112,7 @@ function decodedBlock(rlp: Uint8Array): SenderlessBlock {
   throw failed('server', 'could not decode block: rlp: expected input list for types.extblock')
 }
 
-/** The state before transaction `index` of a block, for a call in that block. */
+/** Returns the state before the transaction at `txIndex` in a block, for a call traced at that point. */
 export function placeBefore(context: AnswerContext, number: number, wanted: bigint): StatePlace {
   if (number === 0) throw failed('server', 'no transaction in genesis')
   const replay = { ...replayOf(context, number), pace: createDeadline(context).pace }
@@ -120,6 +125,7 @@ export function placeBefore(context: AnswerContext, number: number, wanted: bigi
   return { view, header, rules: replay.rules }
 }
 
+/** Converts a call's outcome into the result that tracers receive, and throws if the call could not run. */
 export function endOfCall(outcome: CallOutcome, context: AnswerContext): Ended {
   switch (outcome.kind) {
     case 'returned':

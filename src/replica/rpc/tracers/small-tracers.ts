@@ -10,10 +10,10 @@ const CALLS: readonly number[] = [
   FRAME_OPCODE.delegateCall,
   FRAME_OPCODE.staticCall,
 ]
-/** In the heap, which several tracers may share. */
+/** Heap size of one entry. Several tracers may share the heap. */
 const NAME_BYTES = 200
 
-/** Counts the calls by selector and length of their arguments. */
+/** Creates a tracer that counts calls by function selector and argument size. */
 export function createFourByteTracer({ traced, budget, out }: TracerParts): Tracer {
   let counts: Record<string, number> = {}
   const precompiles = precompilesOf(traced)
@@ -27,7 +27,7 @@ export function createFourByteTracer({ traced, budget, out }: TracerParts): Trac
           counts[name] = (counts[name] ?? 0) + 1
         },
         exit({ reason }) {
-          if (reason === 'FailedDeposit') counts = {} // it has called nothing
+          if (reason === 'FailedDeposit') counts = {} // a failed deposit makes no calls
         },
       },
     },
@@ -39,7 +39,7 @@ export function createNoopTracer({ out }: TracerParts): Tracer {
   return { watcher: {}, write: () => void out.text('{}') }
 }
 
-/** Several tracers of one run, by their names. */
+/** Creates a tracer that runs several tracers in one execution, and keys their results by name. */
 export function createMuxTracer(
   tracers: readonly (readonly [name: string, tracer: Tracer])[],
   { out }: TracerParts,

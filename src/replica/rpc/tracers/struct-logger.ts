@@ -1,8 +1,14 @@
-/** geth's default tracer (eth/tracers/logger): each instruction, with the stack before it. */
+/**
+ * geth's default tracer, the struct logger (eth/tracers/logger): logs each instruction with the stack before
+ * it.
+ */
 import type { StepOptions } from '#rpc/decode/trace-config.ts'
 import type { Tracer, TracerParts } from './tracer.ts'
 
-/** The core makes the text of the steps, and it goes into the answer as it is. So the steps come first there. */
+/**
+ * Creates the struct logger. The WebAssembly module emits the steps as JSON during execution, and they are
+ * copied into the result unchanged, so `structLogs` comes first.
+ */
 export function createStructLogger(options: StepOptions, { budget, out }: TracerParts): Tracer {
   out.text('{"structLogs":[')
   return {

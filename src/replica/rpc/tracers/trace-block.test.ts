@@ -40,7 +40,7 @@ function trace(
   )
 }
 
-test('a transaction that runs for too long ends its trace with geth’s words', () => {
+test("a transaction that exceeds its trace timeout fails with geth's error", () => {
   let now = 0
   const endless = nextBlock(world, [{ ...send(3, 0), gas: 16_000_000n }])
   assert.throws(
@@ -49,7 +49,7 @@ test('a transaction that runs for too long ends its trace with geth’s words', 
   )
 })
 
-test('a trace that outlasts the whole call says that its own timeout does not help', () => {
+test("a trace that exceeds the call timeout reports the server's limit", () => {
   const endless = nextBlock(world, [{ ...send(3, 0), gas: 16_000_000n }])
   const over = (): never => {
     throw new TimeOver()
@@ -60,14 +60,14 @@ test('a trace that outlasts the whole call says that its own timeout does not he
   )
 })
 
-test('a trace has no more frames than fit into a compute thread', () => {
+test('a trace fails if its call frames exceed the memory budget', () => {
   const crowded = nextBlock(world, [{ ...send(4, 0), gas: 16_000_000n }])
   for (const tracer of ['callTracer', 'flatCallTracer'])
-    assert.throws(() => trace({ tracer }, crowded), /the trace takes more/)
+    assert.throws(() => trace({ tracer }, crowded), /trace too large/)
 })
 
-test('a trace that is too long is refused with its limit, never cut', () => {
+test('an oversized trace fails with its limit instead of being truncated', () => {
   const budget = createBudget(100)
   budget.take(100)
-  assert.throws(() => budget.take(1), /the trace takes more than 100 bytes/)
+  assert.throws(() => budget.take(1), /trace too large: more than 100 bytes/)
 })

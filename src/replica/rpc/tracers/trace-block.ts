@@ -1,4 +1,4 @@
-/** Runs transactions of a block under a tracer, each on its original state. */
+/** Replays a block's transactions under a tracer, each on its original state. */
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import type { EvmOutcome } from '#wasm/evm-values.ts'
 import type { RunWatcher } from '#wasm/run-watcher.ts'
@@ -12,22 +12,28 @@ import type { Ended, Tracer, TracerParts } from './tracer.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
 
 export interface TracedRange {
-  /** Makes the tracer of each transaction. */
+  /** Creates the tracer for each transaction. */
   readonly tracer: (parts: TracerParts) => Tracer
-  /** A Go duration for each. */
+  /** Timeout per transaction, as a Go duration. */
   readonly timeout?: string | undefined
-  /** Transactions `first` to `last`; those before them run unwatched. */
+  /** Transactions `first` to `last` are traced. Earlier ones run without a tracer. */
   readonly first: number
   readonly last: number
   /** Writes the JSON that wraps the trace of a transaction. */
   readonly around: (index: number, trace: () => void) => void
 }
 
-/** What a trace needs of the body's view. */
+/** The subset of `RpcContext` that a trace needs. */
 export type TraceContext = Pick<AnswerContext, 'nowMs' | 'pace'> & {
   readonly snapshot: Pick<AnswerContext['snapshot'], 'hasHoles'>
 }
 
+/**
+ * Replays a block up to transaction `last`, and writes the traces of the selected range to `out`.
+ *
+ * @throws RpcFailure on a timeout, an oversized trace or an invalid transaction; ForwardRequired if state is
+ *   missing or only an execution client can trace the transaction
+ */
 export function traceTransactions(
   context: TraceContext,
   replay: Omit<Replay, 'pace'>,
@@ -53,7 +59,7 @@ export function traceTransactions(
       else
         around(i, () => {
           const { hash, gasLimit: gas } = transactions[i] as Transaction
-          const traced = { gas, spec, chain, place: { header, hash, index: i, logsBefore } }
+          const traced = { gas, spec, chain, location: { header, hash, index: i, logsBefore } }
           const tracer = create({ traced, budget, out })
           start(timeout)
           tracer.write(run(tracer.watcher))

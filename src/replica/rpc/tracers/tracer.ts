@@ -1,36 +1,36 @@
 /**
- * A tracer watches one transaction and then writes its result as JSON, as geth's tracers do
- * (eth/tracers/native). What it keeps until then counts against a budget: a trace that is too long is an
- * error, never a shorter trace.
+ * The tracer interface. A tracer observes one transaction and then writes its result as JSON, as geth's
+ * tracers do (eth/tracers/native). The memory that it holds counts against a budget, so an oversized trace
+ * fails instead of being truncated.
  */
 import type { Header } from '#chain/header/header.ts'
 import type { EvmVersion } from '#evm/precompiles.ts'
 import type { RunWatcher } from '#wasm/run-watcher.ts'
 import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
 
-/** The transaction that is traced, and its place. A call has no place. */
+/** The traced transaction and its location in a block. A traced call has no location. */
 export interface Traced extends EvmVersion {
   readonly gas: bigint
   readonly place?: {
     readonly header: Header
     readonly hash: Uint8Array
     readonly index: number
-    /** Logs of the block before it. */
+    /** The number of logs that the block's earlier transactions emitted. */
     readonly logsBefore: number
   }
 }
 
-/** How the transaction ended. */
+/** The result of executing the transaction. */
 export interface Ended {
   readonly gasUsed: bigint
   readonly isFailed: boolean
-  /** What it returned, also by a revert. */
+  /** The return data or revert data. */
   readonly output: Uint8Array
 }
 
 export interface Tracer {
   readonly watcher: RunWatcher
-  /** Ends the one JSON value that it writes. */
+  /** Finishes writing the tracer's result, which is a single JSON value. */
   write(ended: Ended): void
 }
 

@@ -3,7 +3,7 @@ import test from 'node:test'
 import { hashOf } from '#feed/fork-choice/testing/history.ts'
 import { type AnswerContext, findNumber, ForwardWanted } from './answer-context.ts'
 
-/** A replica whose blocks begin with 10. */
+/** Resolves `finalized` on a replica whose oldest block is 10. */
 function finalizedIn(finalized: number): number | undefined {
   const block = (number: number) => ({ number, hash: hashOf(`${number}`) })
   const head = { position: 1, head: block(12), safe: block(finalized), finalized: block(finalized) }
@@ -13,11 +13,11 @@ function finalizedIn(finalized: number): number | undefined {
   })
 }
 
-test('the first block of a replica that begins in the middle of a chain can be the finalized one', () => {
+test('findNumber resolves finalized to the oldest stored block of a replica that started mid-chain', () => {
   assert.equal(finalizedIn(10), 10)
 })
 
-test('a finalized block below the first one is left to a master, and no block is final at block 0', () => {
+test('findNumber forwards a finalized block below the oldest stored one, and treats block 0 as no finality', () => {
   assert.throws(() => finalizedIn(9), ForwardWanted)
   assert.throws(() => finalizedIn(0), /finalized block not found/)
 })

@@ -1,7 +1,9 @@
 /**
- * The view in which one body is answered: one snapshot and one head, for every call of it (P8). Resolves
- * tags, numbers and hashes to blocks of that view. A block outside the view is reported as unknown, not here
- * yet, or known elsewhere.
+ * The context that JSON-RPC method handlers run in: one store snapshot and one head for all calls of a
+ * request (P8 in docs/promises.md).
+ *
+ * Resolves block tags, numbers and hashes against that head, and defines the exceptions with which a handler
+ * signals that a call must wait, be forwarded or be offloaded.
  */
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -32,46 +34,51 @@ export const SEEKS_MAX = 512
 
 export type Otherwise = { readonly result: Json } | { readonly error: RpcError }
 
-/** Thrown by a method: a master's client may know. `otherwise` is the answer if none can be asked. */
+/**
+ * Thrown by a handler to forward the call to a master's execution client. `fallback` is the response if none
+ * is reachable.
+ */
 export class ForwardWanted extends Error {
   override name = 'ForwardWanted'
   readonly otherwise: Otherwise
-  /** If this is met, the call can run again here. */
+  /** Missing state that, once fetched, lets the call run locally. */
   readonly need: Need | undefined
 
   constructor(otherwise: Otherwise, need?: Need) {
-    super('a master may know')
+    super('the call must be forwarded to a master')
     this.otherwise = otherwise
     this.need = need
   }
 }
 
-/** The state of the block is pruned here. */
+/** Forwards a call because this replica has pruned the block's state. */
 export class BelowHorizon extends ForwardWanted {}
 
 export const NO_CLIENT: RpcError = {
   code: CODE.server,
-  message: 'only an execution client can do this, and none can be asked here',
+  message: 'this request needs an execution client, and none is reachable',
 }
 
-/** For a block below the oldest stored one, with geth's error (EIP-4444). */
+/** Forwards a call for a block below the oldest stored one, with geth's error as the fallback (EIP-4444). */
 export function prunedHistory({ snapshot }: Pick<AnswerContext, 'snapshot'>): ForwardWanted {
-  if (snapshot.hasHoles) return coldState() // a client has it
+  if (snapshot.hasHoles) return coldState() // an execution client has the block
   return new ForwardWanted({ error: { code: CODE.pruned, message: 'pruned history unavailable' } })
 }
 
 /**
- * For a store that began without state. The call reads state that no block has changed since then, or the
- * store's first block. A master's client answers the call. Callers retry if no master can be asked.
+ * Forwards a call that needs data which a partial-state store lacks: state that has not changed since the
+ * start block, or the start block itself. The fallback error is retryable.
  */
 export function coldState(): ForwardWanted {
-  const message = 'this replica does not have that, and no execution client has answered: try again'
+  const message =
+    'data not available: not synced to this replica, and no execution client has responded, try again'
   return new ForwardWanted({ error: { code: CODE.limit, message } })
 }
 
 /**
- * For a run that read state which is not here: a client has what a store with holes lacks.
- * @throws Fault store/damaged if the store should have it
+ * Forwards a call whose execution read state that a partial-state store lacks.
+ *
+ * @throws Fault store/damaged if the store has full state
  */
 export function missingState({
   snapshot,
@@ -79,20 +86,20 @@ export function missingState({
   readonly snapshot: Pick<AnswerContext['snapshot'], 'hasHoles'>
 }): ForwardWanted {
   if (snapshot.hasHoles) return coldState()
-  throw new Fault('store/damaged', 'a run read state that is not in the store')
+  throw new Fault('store/damaged', 'execution read state that is missing from the store')
 }
 
-/** For a call that needs a state trie: a client answers it instead. */
+/** Forwards a call that needs the state trie, which this replica lacks. */
 export function noTrie(
   { snapshot }: Pick<AnswerContext, 'snapshot'>,
   needed: 'proofs' | 'state roots',
 ): ForwardWanted {
   if (snapshot.hasHoles) return coldState()
-  const message = `this replica keeps no state trie (--trie), and only that has ${needed}`
+  const message = `${needed} require the state trie, which this replica does not store (see --trie)`
   return new ForwardWanted({ error: { code: CODE.server, message } })
 }
 
-/** Thrown by a method: some master announced this block, and it is not served here yet. */
+/** Thrown by a handler if a master has announced the block but this replica does not serve it yet. */
 export class NotHereYet extends Error {
   override name = 'NotHereYet'
   readonly number: number
@@ -104,46 +111,49 @@ export class NotHereYet extends Error {
 }
 
 /**
- * Thrown by the pace of an answer thread: the call has used up its time there, and is run again in a compute
- * thread.
+ * Thrown by `pace` on an RPC thread when a call has used up its time there. The call is then rerun on a
+ * compute worker.
  */
 export class TooHeavy extends Error {
   override name = 'TooHeavy'
 }
 
-/** Thrown by any pace: the call's time is over, or its client is gone. */
+/** Thrown by `pace` when the call has timed out or its caller has disconnected. */
 export class TimeOver extends Error {
   override name = 'TimeOver'
 }
 
 /**
- * Thrown by a method: the state of the served head's safe or finalized block is gone here. A client would
- * resolve these tags to other blocks.
+ * Thrown by a handler if the state of the served safe or finalized block is pruned. The call is not
+ * forwarded, because an execution client would resolve these tags to other blocks.
  */
 export class MarkGone extends Error {
   override name = 'MarkGone'
 
   constructor(number: number) {
-    super(`the state of block ${number} is not kept here any more, try again`)
+    super(`the state of block ${number} has been pruned on this replica, try again`)
   }
 }
 
-/** Thrown if a call has run so long that the store has left its head meanwhile. */
+/** Thrown if the store can no longer serve the head of a long-running call. */
 export class HeadGone extends Error {
   override name = 'HeadGone'
 
   constructor({ number, hash }: BlockRef) {
-    super(`block ${number} (${hash}) is not held any more`)
+    super(`block ${number} (${hash}) is no longer available`)
   }
 }
 
-/** Thrown by a method: the block is beside the chain, and the call is to be run in this view of its branch. */
+/**
+ * Thrown by a handler if the block is on a side chain. The call is then rerun in `context`, a view of that
+ * branch.
+ */
 export class Beside extends Error {
   override name = 'Beside'
   readonly context: AnswerContext
 
   constructor(context: AnswerContext) {
-    super('the block is beside the chain')
+    super('the block is not canonical')
     this.context = context
   }
 }
@@ -153,36 +163,42 @@ export interface AnswerContext {
   readonly head: HeadContext
   readonly announcedNumber: number
   readonly config: ChainConfig
-  /** Called with the state that this replica lacks. Present if the replica fetches such state. */
+  /** Reports state that this replica lacks. Present if the replica fetches missing state. */
   readonly missed?: ((cold: ColdKeys) => void) | undefined
   /** Present if a trace may wait for missing state. */
   readonly supplied?: Supplied | undefined
-  /** Present if a long trace may go into a file. */
+  /** Present if a large trace may be spooled to disk. */
   readonly spools?: Spools | undefined
   readonly client?: ClientKey
   readonly cache: ResultCache
-  /** Gas and time of one call. */
+  /** Gas cap and timeout of one call. */
   readonly gasMax: bigint
   readonly timeMaxMs: number
-  /** For limits of time that a request names itself. */
+  /** The clock for timeouts that the request itself specifies. */
   readonly nowMs: () => number
-  /** Present if a long result may come in pages; else it is whole. */
+  /** Present if a large result may be split into pages. */
   readonly paging?: Paging | undefined
   /**
-   * Call it in each iteration of every loop over blocks, transactions, keys, slots or logs. It may renew the
-   * snapshot, so finish reading borrowed rows first.
-   * @throws TooHeavy, TimeOver, HeadGone
+   * Cooperative checkpoint: call it in each iteration of every loop over blocks, transactions, keys, slots or
+   * logs. It may renew the snapshot, so finish reading borrowed rows first.
+   *
+   * @throws OffloadRequired, DeadlineExceeded, HeadUnavailable
    */
   readonly pace: Pace
   /**
-   * Present in an answer thread that can hand over calls. A method asks it as soon as it knows that the call is long. @throws TooHeavy
+   * Offloads the call to a compute worker. A handler calls it as soon as it knows that the call is heavy.
+   * Present only on an RPC thread that can offload.
+   *
+   * @throws OffloadRequired
    */
   readonly leave?: (() => never) | undefined
 }
 
 /**
- * A block of the view by its place, or undefined if the view has none and no master announced it.
- * @throws NotHereYet, ForwardWanted, Beside
+ * Resolves a block selector to a block number at or below the context's head.
+ *
+ * @returns undefined if there is no such block and no master has announced it
+ * @throws BlockNotYetServed, ForwardRequired, NonCanonicalBlock
  */
 export function findNumber(context: AnswerContext, place: BlockPlace): number | undefined {
   const { head } = context.head
@@ -192,7 +208,7 @@ export function findNumber(context: AnswerContext, place: BlockPlace): number | 
       const number = snapshot.numberOf(place.hash)
       if (number !== undefined) return number <= head.number ? stored(context, number) : undefined
       const branch = branchTo(place.hash, head, context)
-      if (branch === undefined && snapshot.hasHoles && snapshot.chainFrom > 0) throw coldState() // it may be older than all blocks here
+      if (branch === undefined && snapshot.hasHoles && snapshot.chainFrom > 0) throw coldState() // it may predate all stored blocks
       if (branch === undefined) return undefined
       if (place.requireCanonical) throw failed('server', 'hash is not currently canonical')
       throw new Beside(inBranch(context, branch))
@@ -204,7 +220,11 @@ export function findNumber(context: AnswerContext, place: BlockPlace): number | 
   }
 }
 
-/** @throws ForwardWanted below the oldest block that is kept */
+/**
+ * Passes a block number through.
+ *
+ * @throws ForwardRequired if it is below the oldest stored block
+ */
 function stored(context: AnswerContext, number: number): number {
   if (number < context.snapshot.chainFrom) throw prunedHistory(context)
   return number
@@ -243,8 +263,8 @@ function tagNumber({ head, snapshot }: AnswerContext, tag: Tag): number {
 }
 
 /**
- * True for `safe` or `finalized` before any finality is reported. Both marks are at block 0 then. A client
- * that calls block 0 final looks the same.
+ * Returns true for `safe` or `finalized` before any finality has been reported. Both heads are then at block
+ * 0, which is indistinguishable from an execution client that reports block 0 as finalized.
  */
 export function isUnmarked({ head }: Pick<AnswerContext, 'head'>, place: BlockPlace): boolean {
   return (
@@ -254,7 +274,7 @@ export function isUnmarked({ head }: Pick<AnswerContext, 'head'>, place: BlockPl
   )
 }
 
-/** The first block of the chain, which may have begun before the store. */
+/** Returns the block that `earliest` resolves to. With partial state, it may predate the store. */
 export function earliestNumber({ hasHoles, chainFrom }: Snapshot): number {
   return hasHoles ? 0 : chainFrom
 }
@@ -265,12 +285,17 @@ export function headerAt({ snapshot }: Pick<AnswerContext, 'snapshot'>, number: 
   return header
 }
 
+/** Forwards a call for something that only an execution client can provide on this chain. */
 export function onlyClient(what: string): ForwardWanted {
-  const message = `on this chain only an execution client has ${what}: ask a gateway that is linked to a master`
+  const message = `on this chain only an execution client has ${what}: use a gateway that is linked to a master`
   return new ForwardWanted({ error: { code: CODE.server, message } })
 }
 
-/** @throws ForwardWanted if the chain's rule set leaves the method to the execution client */
+/**
+ * Checks whether the chain's rule set leaves the method to the execution client.
+ *
+ * @throws ForwardRequired if it does
+ */
 export function forwardByRules(context: AnswerContext, method: Rules['set']['forwarded'][number]): void {
   const { number, timestamp } = headerAt(context, context.head.head.number)
   if (context.config.rulesAt(number, timestamp).set.forwarded.includes(method)) throw onlyClient(method)
@@ -282,7 +307,11 @@ export interface StatePlace {
   readonly rules: Rules
 }
 
-/** State at a place, and what code that runs there sees of its block. @throws as viewAt does */
+/**
+ * Returns the state at a block, with the header and fork rules needed to execute on it.
+ *
+ * @throws as `viewAt` does
+ */
 export function stateAt(context: AnswerContext, place: BlockPlace): StatePlace {
   const number = stateNumber(context, place)
   const header = headerAt(context, number)
@@ -290,14 +319,20 @@ export function stateAt(context: AnswerContext, place: BlockPlace): StatePlace {
   return { view: viewOf(context, number), header, rules }
 }
 
-/** State at a place. @throws RpcFailure (header not found …), NotHereYet, ForwardWanted, MarkGone, TooHeavy */
+/**
+ * Returns the state at a block.
+ *
+ * @throws RpcFailure (such as "header not found"), BlockNotYetServed, ForwardRequired, TaggedStatePruned,
+ *   OffloadRequired
+ */
 export function viewAt(context: AnswerContext, place: BlockPlace): StateView {
   return viewOf(context, stateNumber(context, place))
 }
 
 function viewOf(context: AnswerContext, number: number): StateView {
   const { snapshot, missed, leave } = context
-  // No pace interrupts the read of one key. The call leaves at its first read, because until then it may be forwarded.
+  // `pace` cannot interrupt the read of a single key. Offload at the first read rather than now, because
+  // until then the call may still be forwarded.
   if (leave !== undefined && number < context.head.head.number && snapshot.seeksAt(number) > SEEKS_MAX)
     return { account: leave, slot: leave, code: leave, blockHash: leave }
   const view = snapshot.stateAt(number)
@@ -306,14 +341,14 @@ function viewOf(context: AnswerContext, number: number): StateView {
 }
 
 /**
- * The block at which missing state is fetched; undefined if none can be. A key that is missing at an old
- * block has not changed since. Clients prune old states, but still know its value at the head.
+ * Returns the block at which to fetch missing state, or undefined if none can be fetched. This is always the
+ * head: a key that is missing at an old block has not changed since, and execution clients prune old state.
  */
 export function coldPlace(context: AnswerContext): Omit<ColdKeys, 'keys'> | undefined {
   const { snapshot, head } = context
   if (!snapshot.hasHoles) return undefined
   const { hash: block, stateRoot } = headerAt(context, head.head.number)
-  // anvil's block 0 names the root of an empty state, which proves nothing.
+  // anvil's block 0 has the empty state root, which proves nothing.
   if (equalBytes(stateRoot, EMPTY_ROOT)) return undefined
   return { first: (snapshot.baseMark()?.block ?? snapshot.first()).hash, block, stateRoot }
 }
@@ -329,11 +364,11 @@ function stateNumber(context: AnswerContext, place: BlockPlace): number {
   const { snapshot, head } = context
   if (number < snapshot.historyFrom) {
     if (place.kind === 'tag' && place.tag !== 'earliest') throw new MarkGone(number)
-    if (number < snapshot.headersFrom) throw coldState() // a copied block has no state here
+    if (number < snapshot.headersFrom) throw coldState() // a backfilled block has no local state
     const range = `${snapshot.historyFrom} to ${head.head.number}`
     const why =
       snapshot.historyFrom > head.head.number
-        ? 'its branch begins below the horizon'
+        ? 'its branch forks off before the retained state history'
         : `this replica holds the state of blocks ${range}`
     const message = `historical state of block ${number} is not available: ${why}`
     throw new BelowHorizon({ error: { code: -32000, message } })
@@ -341,18 +376,18 @@ function stateNumber(context: AnswerContext, place: BlockPlace): number {
   return number
 }
 
-/** A restored store has the state of its snapshot's block before it has the body of that block. */
+/** Resolves the block of a restored snapshot, whose state is available before its body is. */
 function restoredNumber({ snapshot }: AnswerContext, place: BlockPlace): number | undefined {
   if (place.kind === 'tag' || snapshot.historyFrom >= snapshot.chainFrom) return undefined
   const number = place.kind === 'number' ? place.number : snapshot.numberOf(place.hash)
   return number === snapshot.historyFrom && number === snapshot.baseMark()?.block.number ? number : undefined
 }
 
-/** The head is on this snapshot's chain and its state is kept, so that the snapshot can answer at it. */
+/** Returns true if the head is on this snapshot's canonical chain and its state is retained. */
 export function holds(snapshot: Snapshot, head: BlockRef): boolean {
-  if (snapshot.catchingUpTo !== undefined) return false // no head is held during a switch
+  if (snapshot.catchingUpTo !== undefined) return false // no head is served during a multi-transaction commit
   if (sameBlock(snapshot.heads.head, head)) return true
-  // The store is far beyond this head. A client asked for "latest" instead would answer at its own head.
+  // This head's state is pruned. Forwarding "latest" instead would return a result at the client's own head.
   if (head.number < snapshot.historyFrom) return false
   return head.number < snapshot.heads.head.number && hashIs(snapshot.hashAt(head.number), head.hash)
 }

@@ -1,7 +1,9 @@
 /**
- * The heads at which a snapshot may be served: those of its commit, capped at the verified block in mode
- * `verified`. During a switch they are the heads from before it. Nothing is served then, but the heads
- * reported for a position must not change.
+ * Derives the latest, safe and finalized heads to serve from a store snapshot. They are those of its commit,
+ * capped at the verified block with `--serve verified`.
+ *
+ * During a commit that spans several transactions, the previous heads are returned. Nothing is served then,
+ * but the heads reported for a feed position must never change.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -9,8 +11,10 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { planIn } from '#store/progress/switch-plan.ts'
 
+/** Creates a function that returns a snapshot's served heads, memoized per commit. */
 export function createServedHeads(serve: 'eager' | 'verified'): (snapshot: Snapshot) => HeadContext {
-  // The position is stored ahead of the machine's whole state, so read it once per commit, not per request.
+  // The position is stored together with the whole fork choice state, so decode it once per commit, not per
+  // request.
   let last: { readonly sequence: number; readonly heads: HeadContext } | undefined
   return (snapshot) => {
     const { sequence } = snapshot

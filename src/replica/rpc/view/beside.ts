@@ -1,7 +1,7 @@
 /**
- * Serves blocks that a reorganisation removed, by their hash. The switch left their frames in the store's
- * side table. A call about such a block runs in a view of its branch: the chain up to the fork point, then
- * the branch's blocks.
+ * Serves non-canonical blocks by hash. A reorg leaves the frames of the removed blocks in the side-chain
+ * store. A call for such a block runs in a view of its branch: the canonical chain up to the fork point,
+ * followed by the branch's blocks.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
@@ -23,9 +23,10 @@ export interface Branch {
 }
 
 /**
- * The branch that ends in this block. Undefined if it is not kept, or on its way: a block is not served before
- * its time. Neither is a branch that too few masters have confirmed. Above the served head there are only the
- * blocks that a reorganisation to a shorter branch has removed.
+ * Builds a view of the side chain that ends in the given block.
+ *
+ * @returns undefined if the branch is not stored, has too few confirmations from masters, or has yet to be
+ *   served. Above the served head, only blocks that a reorg to a shorter chain has removed are served.
  */
 export function branchTo(hash: BlockHash, served: BlockRef, reads: Reads): Branch | undefined {
   const frames = framesTo(hash, served.number, reads)
@@ -45,7 +46,7 @@ interface Reads {
 /** Size of a frame in memory, as a multiple of its packed size. */
 const UNPACKED_FACTOR = 4
 
-/** Parents first, from the block whose parent is on the chain. */
+/** Loads the branch's frames, oldest first, starting at the block whose parent is canonical. */
 function framesTo(
   hash: BlockHash,
   headNumber: number,

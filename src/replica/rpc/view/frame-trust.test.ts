@@ -5,7 +5,7 @@ import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
 import { emptiedWhenStale } from './frame-trust.ts'
 import { createResultCache } from './result-cache.ts'
 
-test('a result is made again after the forks have changed', () => {
+test('the result cache is cleared when the fork schedule changes', () => {
   const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
   const cacheAt = emptiedWhenStale(createResultCache(10_000, createMeterRegistry()), board)
   const fee = (now: number) =>

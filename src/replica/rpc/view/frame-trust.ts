@@ -1,4 +1,7 @@
-/** What answers must know of the feed machine's state, which is stored with each commit. */
+/**
+ * Reads what RPC needs from the fork choice state stored with each commit: which blocks are unconfirmed, and
+ * when cached results become stale.
+ */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { decodeState, type FeedState } from '#feed/fork-choice/machine-state.ts'
 import { unagreed } from '#feed/fork-choice/disputes/agreement.ts'
@@ -9,16 +12,19 @@ import type { ResultCache } from './result-cache.ts'
 
 type Stored = Pick<Snapshot, 'machine' | 'sequence'>
 
-/** Blocks beside the chain whose frames too few masters have confirmed. */
+/** Returns the non-canonical blocks whose frames too few masters have confirmed. */
 export function unagreedIn(snapshot: Stored): ReadonlySet<BlockHash> {
   const state = stateIn(snapshot)
   return state === undefined ? new Set() : unagreed(state)
 }
 
 /**
- * Results are kept by block hash, but after a fence a block may have another frame, with other senders for example.
- * And a fork may be told after its first block, which changes the blob fees in receipts and in the fee history.
- * The returned function gives the cache for a snapshot. It reads the machine's state once for each commit.
+ * Returns a function that provides the cache for a snapshot, clearing it first if it is stale. The fork
+ * choice state is read once per commit.
+ *
+ * Results are keyed by block hash, yet they can go stale in two ways. After a fence, a block may have a
+ * different frame, for example with other senders. And a hard fork may be announced after its first block,
+ * which changes the blob fees in receipts and in the fee history.
  */
 export function emptiedWhenStale(
   cache: ResultCache,

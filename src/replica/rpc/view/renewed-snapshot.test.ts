@@ -16,7 +16,7 @@ import { bindRenewed } from './renewed-snapshot.ts'
 const ALICE = makeAddress(0xa11ce)
 const OLD_MS = 501
 
-/** A store in which Alice's balance at block n is n, and how many snapshots of it are open. */
+/** A store in which Alice's balance at block n is n, with a count of its open snapshots. */
 function world() {
   const chain = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
@@ -54,7 +54,7 @@ function balance(view: ReturnType<Snapshot['stateAt']>): bigint {
   return bigintFrom(record.subarray(8, 40))
 }
 
-test('a view that is read for long stays at its block, over one open snapshot at a time, none of them old', async () => {
+test('a renewing snapshot stays at its block and holds one recent store snapshot at a time', async () => {
   const { counted, add, clock, open, bound } = world()
   add()
   const head = add()
@@ -72,19 +72,19 @@ test('a view that is read for long stays at its block, over one open snapshot at
   assert.equal(open(), 0)
 })
 
-test('where the store has left the head the run ends, and the snapshot is let go', async () => {
+test('a renewing snapshot throws and is released once the store cannot serve its head', async () => {
   const { store, counted, add, clock, open } = world()
   add()
   const renewed = bindRenewed(counted, add(), clock)
   store.commit((writer) => void writer.undo())
-  renewed.pace() // not old yet: what it shows is still true of that head
+  renewed.pace() // not due for renewal, and still a correct view of that head
   await clock.advance(OLD_MS)
   assert.throws(() => renewed.pace(), HeadGone)
   renewed.release()
   assert.equal(open(), 0)
 })
 
-test('a head that is not there is not bound', () => {
+test('openRenewingSnapshot throws for an unavailable head', () => {
   const { store, counted, add, clock, open } = world()
   add()
   const gone = add()

@@ -1,7 +1,7 @@
 /**
- * The view of one head for a call that may run longer than a snapshot of the store may live. The snapshot
- * below it is bound again from time to time, and each read goes to the newest. If the store has left the head
- * by then, the run ends.
+ * A self-renewing store snapshot at a fixed head, for calls that run longer than a read transaction may stay
+ * open. The underlying snapshot is replaced periodically, and each read uses the newest one. The call is
+ * aborted if the store can no longer serve the head.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -14,12 +14,20 @@ import { SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
 
 export interface RenewedSnapshot {
   readonly snapshot: Snapshot
-  /** Binds a young snapshot in place of an old one, unless a read is under way. @throws HeadGone */
+  /**
+   * Replaces the underlying snapshot if it is too old, unless a read is in progress.
+   *
+   * @throws HeadUnavailable
+   */
   readonly pace: Pace
   release(): void
 }
 
-/** @throws HeadGone */
+/**
+ * Opens a renewing snapshot at `head`. The caller must release it.
+ *
+ * @throws HeadUnavailable if the store cannot serve that head
+ */
 export function bindRenewed(store: Pick<Store, 'snapshot'>, head: BlockRef, clock: Clock): RenewedSnapshot {
   const below: Below = { current: bind(store, head), readsUnderWay: 0, head }
   let untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
@@ -47,12 +55,15 @@ function bind(store: Pick<Store, 'snapshot'>, head: BlockRef): Snapshot {
 
 interface Below {
   current: Snapshot
-  /** Unfinished reads that call a pace. Their transaction must stay open. */
+  /** Reads in progress that call `pace`. Their transaction must stay open. */
   readsUnderWay: number
   readonly head: BlockRef
 }
 
-/** Copied, because V8 puts getters of an object literal into its old generation, where they keep each call's garbage. */
+/**
+ * Copies the snapshot's plain fields. Getters are avoided because V8 allocates those of an object literal in
+ * the old generation, where they retain each call's garbage.
+ */
 function fieldsOf(from: Snapshot) {
   const { sequence, heads, position, historyFrom, chainFrom, hasHoles } = from
   const { headersFrom, catchingUpTo, indexed, compress } = from
@@ -72,8 +83,8 @@ function fieldsOf(from: Snapshot) {
 }
 
 /**
- * Each member asks the snapshot that is the current one when it is called. It is written without a spread, so that a new member of a
- * snapshot does not compile until it is here too.
+ * Delegates each method to the snapshot that is current at call time. There is no spread, so that a new
+ * `Snapshot` member fails to compile until it is added here.
  */
 function facade(below: Below): Omit<Snapshot, keyof ReturnType<typeof fieldsOf>> {
   const reading = <T>(read: (from: Snapshot) => T): T => {
@@ -148,7 +159,7 @@ function stateAt(below: Below, number: number): StateView {
   }
 }
 
-/** For a value that is read piece by piece. Calls `take` again whenever the snapshot has been renewed. */
+/** Caches a value derived from the snapshot, and derives it again after each renewal. */
 function taken<T>(below: Below, take: (from: Snapshot) => T): () => T {
   let from = below.current
   let found = take(from)
@@ -161,7 +172,11 @@ function taken<T>(below: Below, take: (from: Snapshot) => T): () => T {
   }
 }
 
-/** A block whose state was there when the run began, and may have fallen below the horizon since. @throws HeadGone */
+/**
+ * Checks that a block's state has not been pruned since the call started.
+ *
+ * @throws HeadUnavailable
+ */
 function kept({ current, head }: Below, number: number): number {
   if (number < current.historyFrom) throw new HeadGone(head)
   return number

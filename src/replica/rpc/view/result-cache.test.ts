@@ -7,7 +7,7 @@ function cache(bytesMax: number) {
   const meter = createMeterRegistry()
   const results = createResultCache(bytesMax, meter)
   let made = 0
-  /** True if it had to be made. */
+  /** Returns true on a cache miss. */
   const ask = (key: string, bytes = 800 - key.length): boolean => {
     const before = made
     results.get(key, () => (made++, new Uint8Array(bytes)))
@@ -17,32 +17,32 @@ function cache(bytesMax: number) {
   return { ask, heldBytes, meter, results }
 }
 
-test('what is kept is not made again, and counted', () => {
+test('ResultCache reuses cached entries and counts hits and misses', () => {
   const { ask, meter } = cache(10_000)
   assert.deepEqual([ask('a'), ask('a'), ask('b'), ask('a')], [true, false, true, false])
   assert.match(meter.render(), /lookups_total\{outcome="hit"\} 2\n/)
   assert.match(meter.render(), /lookups_total\{outcome="miss"\} 2\n/)
 })
 
-test('over the limit what was not asked for the longest is dropped', () => {
+test('ResultCache evicts the least recently used entry above its limit', () => {
   const { ask, heldBytes } = cache(4_000) // four entries of a thousand bytes
   for (const key of ['a', 'b', 'c', 'd']) assert.ok(ask(key))
   assert.ok(!ask('a'))
-  assert.ok(ask('e'), 'the fifth drives out b')
+  assert.ok(ask('e'), 'the fifth entry evicts b')
   assert.equal(heldBytes(), 4_000)
   assert.deepEqual([ask('a'), ask('c'), ask('d'), ask('e')], [false, false, false, false])
   assert.ok(ask('b'))
 })
 
-test('long keys count against the limit', () => {
+test('ResultCache counts key length against its limit', () => {
   const { ask, heldBytes } = cache(4_000)
   const keys = ['a', 'b', 'c', 'd', 'e'].map((letter) => letter.repeat(790))
   for (const key of keys) ask(key, 10)
   assert.equal(heldBytes(), 4_000)
-  assert.ok(ask(keys[0] as string, 10), 'the fifth has driven out the first')
+  assert.ok(ask(keys[0] as string, 10), 'the fifth entry evicted the first')
 })
 
-test('an entry that would drive out too much is not kept, nor is anything where there is no room', () => {
+test('ResultCache skips oversized entries, and caches nothing at zero capacity', () => {
   const { ask, heldBytes, results } = cache(4_000)
   assert.deepEqual([ask('large', 900), ask('large', 900)], [true, true])
   assert.ok(ask('small'))

@@ -1,26 +1,25 @@
 /**
- * Caches encoded blocks and receipts, and the blocks from which single transactions and receipts are read.
- * Entries are keyed by block hash, so a reorganisation makes none of them stale. The cache is bounded by
- * bytes, and evicts the least recently used entry.
+ * A byte-bounded LRU cache for encoded blocks and receipts, and for the blocks from which single transactions
+ * and receipts are read. Entries are keyed by block hash, so a reorg does not invalidate them.
  */
 import { LRUCache } from 'lru-cache'
 import type { Meter } from '#io/meter.ts'
 import { EncodedResult } from '#rpc/answer.ts'
 
-/** Bytes, or something that knows how many it holds. */
+/** A byte array, or an object that reports its size in memory. */
 export type Keepable = Uint8Array | { readonly heldBytes: number }
 
 export interface ResultCache {
   /** The value cached under `key`, or else the result of `make`. Undefined is not cached. */
   get<T extends Keepable>(key: string, make: () => T | undefined): T | undefined
-  /** The same for an answer, whose bytes may be lent if they are not kept. */
+  /** Like `get`, for an encoded result. If the result is not cached, its buffer may be a borrowed one. */
   encoded(key: string, make: () => EncodedResult | undefined): EncodedResult | undefined
   clear(): void
 }
 
 /** Overhead of one entry. */
 const ENTRY_BYTES = 200
-/** An entry above this fraction of the cache is not kept, because it would evict too much. */
+/** An entry larger than 1/SHARE_MAX of the cache is not stored, because it would evict too much. */
 const SHARE_MAX = 4
 
 export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
@@ -69,7 +68,9 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
 const HIT = { outcome: 'hit' } as const
 const MISS = { outcome: 'miss' } as const
 
-/** A key may be longer than its entry: that of a fee history has the client's percentiles. */
+/**
+ * Includes the key, which can be larger than its entry: a fee history key contains the caller's percentiles.
+ */
 function sizeOf(key: string, entry: Keepable): number {
   return ENTRY_BYTES + key.length + ('heldBytes' in entry ? entry.heldBytes : entry.byteLength)
 }

@@ -1,17 +1,20 @@
-/** A part of a long result, and where the next part begins. */
+/** Types for returning a large result in pages. */
 
-/** Where the next page begins: plain data that travels between threads. Only the method that made it reads it. */
+/**
+ * Where the next page starts. Plain data that can cross threads, opaque to all but the method that created
+ * it.
+ */
 export type Cursor = Readonly<Record<string, number>>
 
-/** The context of a call whose result may come in pages. */
+/** Marks a call whose result may be split into pages. */
 export interface Paging {
   /** Undefined for the first page. */
   readonly from?: Cursor
 }
 
-/** What a method returns in place of its whole result. */
+/** One page of a result, which a handler returns instead of the whole result. */
 export class ResultPage {
-  /** In an array that only this page has. It is handed from thread to thread. */
+  /** The page owns this buffer exclusively, so it can be transferred between threads. */
   readonly bytes: Uint8Array
   /** Undefined for the last page. */
   readonly next: Cursor | undefined

@@ -5,7 +5,7 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
 import { createSharedSnapshots } from './shared-snapshot.ts'
 
-/** A store whose snapshots say which of them are bound. */
+/** A fake store that tracks which of its snapshots are open. */
 function shared() {
   const clock = createVirtualClock()
   const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
@@ -30,16 +30,16 @@ function shared() {
   return { clock, board, bound, snapshots, committed: () => (sequence = board.sequence()) }
 }
 
-test('bodies share the snapshot of the newest commit', () => {
+test('requests share the snapshot of the latest commit', () => {
   const { bound, snapshots } = shared()
   const [first, second] = [snapshots.bind(), snapshots.bind()]
   assert.equal(first, second)
   first.release()
   second.release()
-  assert.deepEqual(bound, [1], 'kept for the next body')
+  assert.deepEqual(bound, [1], 'kept open for the next request')
 })
 
-test('from the moment that a commit is announced every body binds its own, until one shows that commit', () => {
+test('once a commit is announced, each request opens its own snapshot until one contains that commit', () => {
   const { board, bound, committed, snapshots } = shared()
   const old = snapshots.bind()
   board.setSequence(2)
@@ -50,10 +50,10 @@ test('from the moment that a commit is announced every body binds its own, until
   assert.equal(after.sequence, 2)
   assert.equal(snapshots.bind(), after)
   for (const one of [old, during, alsoDuring]) one.release()
-  assert.deepEqual(bound, [4], 'what nobody uses is not kept')
+  assert.deepEqual(bound, [4], 'unused snapshots are released')
 })
 
-test('a snapshot that nobody asks for is let go, and one in use when its user ends', async () => {
+test('an idle snapshot is released, and one in use is released by its last user', async () => {
   const { clock, bound, snapshots } = shared()
   snapshots.bind().release()
   await clock.advance(251)

@@ -1,9 +1,11 @@
 /**
- * One snapshot for all bodies of an answer thread, as long as it shows the newest commit. The applier raises
- * the board's sequence before it commits, so a snapshot whose own sequence equals the board's is up to date.
- * Any other snapshot is bound again for each body (architecture §3). None is shared for longer than
- * SHARED_MS_MAX: an old reader keeps its pages from being used again. Data that is decoded from a snapshot
- * more than once (the head's header, the view of its state) is kept with it.
+ * Shares one reference-counted store snapshot among all requests on an RPC thread, for as long as it reflects
+ * the latest commit.
+ *
+ * The applier increments the sequence number in the shared status before it commits, so a snapshot with the
+ * same sequence number is up to date. Otherwise each request opens a new one (docs/architecture.md). No
+ * snapshot is shared for longer than SHARED_MS_MAX, because an old reader prevents LMDB from reusing pages.
+ * Frequently decoded data, such as the head's header and state view, is cached with the snapshot.
  */
 import type { Header } from '#chain/header/header.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -17,9 +19,9 @@ const SHARED_MS_MAX = 250
 const HEADERS_MAX = 64
 
 export interface SharedSnapshots {
-  /** The caller must release it. */
+  /** Returns an up-to-date snapshot, which the caller must release. */
   bind(): Snapshot
-  /** Releases an unused snapshot; before the store is closed. */
+  /** Stops sharing the current snapshot, and releases it once unused. Call it before closing the store. */
   rest(): void
 }
 
@@ -29,6 +31,7 @@ interface Shared {
   users: number
 }
 
+/** Creates the snapshot pool of one RPC thread. */
 export function createSharedSnapshots(
   store: Pick<Store, 'snapshot'>,
   { board, clock }: { readonly board: Board; readonly clock: Clock },

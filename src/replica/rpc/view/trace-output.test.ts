@@ -17,7 +17,7 @@ function rig({ hasRoom = true, isInBatch = false } = {}) {
     read: () => assert.fail('another thread reads'),
     drop: (name) => void sizes.delete(name),
   }
-  /** @param transactions MiB of steps of each */
+  /** @param transactions the size of each transaction's struct logs, in MiB */
   const trace = (...transactions: readonly number[]) =>
     writeTrace({ spools, paging: isInBatch ? undefined : {} }, ({ out, budget }) => {
       for (const pieces of transactions) {
@@ -31,20 +31,20 @@ function rig({ hasRoom = true, isInBatch = false } = {}) {
   return { sizes, trace }
 }
 
-test('a short trace stays in memory, and a long one is whole in its spool', () => {
+test('writeTrace keeps a small trace in memory and spools a large one completely', () => {
   const { sizes, trace } = rig()
   assert.ok(!(trace(1, 1) instanceof SpooledResult))
   assert.ok(trace(200, 101) instanceof SpooledResult)
   assert.deepEqual([...sizes.values()], [301 * MIB.length])
 })
 
-test('a limit that a later transaction meets is the error of the whole, and no spool is left', () => {
+test('writeTrace fails as a whole and removes its spool if a later transaction exceeds a limit', () => {
   const { traceStepsBytesMax, spoolBytesMax, traceBytesMax } = replicaRpcLimits
   const cases = [
     [rig(), [30, 300], `more than ${traceStepsBytesMax.value} bytes`],
     [rig(), [250, 250, 250, 250, 250], `more than ${spoolBytesMax.value} bytes`],
     [rig({ isInBatch: true }), [30, 30], `more than ${traceBytesMax.value} bytes`],
-    [rig({ hasRoom: false }), [1, 30], 'no room'],
+    [rig({ hasRoom: false }), [1, 30], 'not enough disk space'],
   ] as const
   for (const [{ sizes, trace }, transactions, why] of cases) {
     assert.throws(() => trace(...transactions), new RegExp(why))

@@ -1,7 +1,7 @@
 /**
- * Where the JSON of a trace goes: into memory, and from there into a spool if it is long. The answer begins
- * when the trace is whole. So a trace that is too long is an error that names its limit, never a shorter
- * trace.
+ * Buffers a trace's JSON in memory, and spills it to a spool file if it grows large. The response starts only
+ * once the trace is complete, so an oversized trace fails with an error that states the limit instead of
+ * being truncated.
  */
 import { release } from '#lib/bytes.ts'
 import { EncodedResult } from '#rpc/answer.ts'
@@ -17,13 +17,13 @@ const STEPS_BYTES_MAX = replicaRpcLimits.traceStepsBytesMax.value
 const UNSPOOLED_BYTES_MAX = 15 * 1024 * 1024
 const SPOOL_BYTES_MAX = replicaRpcLimits.spoolBytesMax.value
 
-/** Counts what a trace takes. Each function throws an RpcFailure above a limit. */
+/** Accounts for the size of a trace. Each method throws an `RpcFailure` above a limit. */
 export interface Budget {
-  /** A tracer holds this much memory until it writes its result. */
+  /** Charges for memory that a tracer holds until it writes its result. */
   take(bytes: number): void
-  /** A tracer has written this much while its transaction runs. */
+  /** Charges for output that a tracer wrote while its transaction was running. */
   wrote(bytes: number): void
-  /** The trace of a transaction is written, and its tracer holds nothing any more. */
+  /** Signals that a transaction's trace is written and its tracer holds no more memory. */
   ended(): void
 }
 
@@ -32,7 +32,7 @@ export interface TraceOutput {
   readonly budget: Budget
 }
 
-/** A result whose JSON is in a spool. */
+/** A result whose JSON is in a spool file. */
 export class SpooledResult {
   readonly name: string
 
@@ -43,7 +43,12 @@ export class SpooledResult {
 
 export type TraceResult = EncodedResult | ResultPage | SpooledResult
 
-/** The result of a call in a batch stays in memory, because a batch is sent whole. @throws what `write` throws */
+/**
+ * Runs `write` and returns its output, spooled to disk if it is large. In a batch the output stays in memory,
+ * because a batch response is sent in one piece.
+ *
+ * @throws whatever `write` throws
+ */
 export function writeTrace(
   { paging, spools, client }: Pick<AnswerContext, 'paging' | 'spools' | 'client'>,
   write: (output: TraceOutput) => void,
@@ -59,12 +64,12 @@ export function writeTrace(
     spooled.take(out.length)
     name ??= spools.create(client)
     if (!spools.append(name, out.view()))
-      throw failed('limit', 'this replica has no room on its disk for a long trace now, try again')
+      throw failed('limit', 'not enough disk space on this replica for a large trace, try again')
     out.restart()
   }
   try {
     write({ out, budget: createSpillingBudget(() => out.length > UNSPOOLED_BYTES_MAX && spill()) })
-    // As a page, the bytes go from thread to thread without a copy.
+    // Returned as a page, the bytes are transferred between threads without a copy.
     if (name === undefined) return new ResultPage(out.view(), undefined)
     spill()
     return new SpooledResult(name)
@@ -76,7 +81,7 @@ export function writeTrace(
   }
 }
 
-/** For traces that all stay in memory. */
+/** Creates a budget for traces that stay entirely in memory. It throws an `RpcFailure` above `bytesMax`. */
 export function createBudget(bytesMax: number = HELD_BYTES_MAX): Budget {
   let taken = 0
   const take = (bytes: number): void => {
@@ -84,13 +89,13 @@ export function createBudget(bytesMax: number = HELD_BYTES_MAX): Budget {
     if (taken <= bytesMax) return
     throw failed(
       'tooLarge',
-      `the trace takes more than ${bytesMax} bytes: trace a single transaction, or leave out memory, stack or subcalls`,
+      `trace too large: more than ${bytesMax} bytes. Trace a single transaction, or leave out memory, stack or subcalls`,
     )
   }
   return { take, wrote: take, ended() {} }
 }
 
-/** Each transaction has limits of its own. */
+/** Creates a budget whose limits apply to each transaction separately. */
 function createSpillingBudget(spillIfLong: () => void): Budget {
   let held = createBudget()
   let steps = createBudget(STEPS_BYTES_MAX)

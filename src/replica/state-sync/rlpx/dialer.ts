@@ -1,6 +1,6 @@
 /**
- * RLPx over TCP: encrypted and authenticated frames of one message each (devp2p, rlpx.md, "Framing"). The socket
- * is read only while a message is wanted, so a peer cannot fill the memory.
+ * RLPx transport over TCP: encrypted, authenticated frames of one message each (devp2p, rlpx.md, "Framing").
+ * The socket is read only while `receive` is waiting, so a peer cannot exhaust memory.
  */
 import { createCipheriv, timingSafeEqual } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
@@ -10,16 +10,22 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import type { PeerConnection, PeerDialer } from '#io/net/peer.ts'
 import { breach, keyPair, type RunningHash, type Secrets, shakeHands, type Wire, xor } from './handshake.ts'
 
-/** EIP-706. */
+/** Maximum uncompressed message size (EIP-706). */
 const MESSAGE_BYTES_MAX = 2 ** 24
-/** Requests are small. More than this waits only for a peer that does not read. */
+/** Requests are small, so the send buffer exceeds this only if the peer has stopped reading. */
 const UNSENT_BYTES_MAX = 2 ** 20
 const BLOCK_BYTES = 16
 /** The RLP of [capability id, context id], which are always zero. */
 const HEADER_DATA = [0xc2, 0x80, 0x80]
 const RLP_ZERO = 0x80
 
-/** @param secret the private key of this end, 32 bytes */
+/**
+ * Creates a dialer that opens outbound RLPx connections. `dial` and its connections throw Fault peer/lost or
+ * peer/protocol.
+ *
+ * @param secret this node's secp256k1 private key, 32 bytes
+ * @param keccak creates an incremental Keccak-256 hasher
+ */
 export function createPeerDialer(secret: Uint8Array, keccak: () => RunningHash): PeerDialer {
   const own = keyPair(secret)
   return {
@@ -34,20 +40,20 @@ export function createPeerDialer(secret: Uint8Array, keccak: () => RunningHash):
 function wireOf(socket: Socket, address: string): Wire {
   const chunks: AsyncIterator<Buffer> = socket[Symbol.asyncIterator]()
   const lost = (why: string): never => {
-    throw new Fault('peer/lost', `no connection to the peer port ${address}: ${why}`, { address })
+    throw new Fault('peer/lost', `connection to P2P port ${address} failed: ${why}`, { address })
   }
   socket.on('error', () => {}) // the next read reports it
   let rest: Buffer = Buffer.alloc(0)
   return {
     write(bytes) {
-      if (socket.writableLength > UNSENT_BYTES_MAX) socket.destroy(new Error('the peer does not read'))
+      if (socket.writableLength > UNSENT_BYTES_MAX) socket.destroy(new Error('peer is not reading'))
       else socket.write(bytes)
     },
     async read(length) {
       const parts = [rest]
       for (let have = rest.length; have < length; ) {
         const next = await chunks.next().catch((thrown: unknown) => lost(messageOf(thrown)))
-        if (next.done === true) return lost('the peer closed it')
+        if (next.done === true) return lost('closed by peer')
         parts.push(next.value)
         have += next.value.length
       }
@@ -63,7 +69,7 @@ function frames(wire: Wire, secrets: Secrets): PeerConnection {
   const open = async (length: number, macOf: (text: Uint8Array) => Uint8Array): Promise<Buffer> => {
     const bytes = await wire.read(length + BLOCK_BYTES)
     const text = bytes.subarray(0, length)
-    if (!timingSafeEqual(macOf(text), bytes.subarray(length))) throw breach('a frame is not authentic')
+    if (!timingSafeEqual(macOf(text), bytes.subarray(length))) throw breach('frame has an invalid MAC')
     return ingress.crypt(text)
   }
   return {
@@ -79,7 +85,7 @@ function frames(wire: Wire, secrets: Secrets): PeerConnection {
     },
     async receive() {
       const size = (await open(BLOCK_BYTES, ingress.headerMac)).readUIntBE(0, 3)
-      if (size === 0) throw breach('a frame is empty')
+      if (size === 0) throw breach('empty frame')
       const frame = await open(padded(size), ingress.frameMac)
       const payload = new Uint8Array(frame.buffer, frame.byteOffset + 1, size - 1)
       const code = frame[0] === RLP_ZERO ? 0 : (frame[0] as number)
@@ -88,7 +94,7 @@ function frames(wire: Wire, secrets: Secrets): PeerConnection {
   }
 }
 
-/** The cipher and the message authentication codes of one direction (rlpx.md, "MAC"). */
+/** Creates the cipher and MAC state for one direction (rlpx.md, "MAC"). */
 function direction({ aes, mac }: Secrets, hash: RunningHash) {
   const stream = createCipheriv('aes-256-ctr', aes, new Uint8Array(BLOCK_BYTES))
   const block = createCipheriv('aes-256-ecb', mac, null)
@@ -112,7 +118,7 @@ function uncompress(payload: Uint8Array): Uint8Array {
   try {
     return snappy.uncompress(payload, MESSAGE_BYTES_MAX)
   } catch (cause) {
-    throw breach(`a message cannot be decompressed (${messageOf(cause)})`, cause)
+    throw breach(`cannot decompress message (${messageOf(cause)})`, cause)
   }
 }
 

@@ -12,7 +12,7 @@ import { signAsync } from '@noble/secp256k1'
 import { concatBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 
-/** Keccak-256 that goes on after a digest. Node has none. */
+/** An incremental Keccak-256 hasher that accepts more input after `digest`. Node does not provide one. */
 export interface RunningHash {
   update(data: Uint8Array): this
   digest(): Uint8Array
@@ -32,19 +32,22 @@ export interface Wire {
 
 const UNCOMPRESSED = Uint8Array.of(4)
 const VERSION = 4
-/** EIP-8 asks for at least this much, so that the message cannot be taken for the older format. */
+/** EIP-8 requires at least this much padding, to distinguish the message from the older format. */
 const PADDING_BYTES = 100
 /** An ECIES message is: public key ‖ initialisation vector ‖ ciphertext ‖ tag. */
 const [KEY_BYTES, IV_BYTES, TAG_BYTES] = [65, 16, 32]
 
-/** A new random key without `secret`. */
+/** Creates a secp256k1 key pair from `secret`, or a random one. */
 export function keyPair(secret: Uint8Array = randomBytes(32)): ECDH {
   const pair = createECDH('secp256k1')
   pair.setPrivateKey(secret)
   return pair
 }
 
-/** @throws Fault peer/protocol, and the faults of `wire` */
+/**
+ * Sends `auth`, reads `ack` and derives the session secrets.
+ * @throws Fault peer/protocol, and the Faults of `wire`
+ */
 export async function shakeHands(
   { own, remoteId }: { readonly own: ECDH; readonly remoteId: Uint8Array },
   wire: Wire,
@@ -78,11 +81,11 @@ export async function shakeHands(
   }
 }
 
-/** The RLP of [public key, nonce, version, …], and padding. */
+/** Parses an `ack` body: the RLP of [public key, nonce, version, …], followed by padding. */
 function readAck(body: Uint8Array): { readonly ephemeralId: Uint8Array; readonly nonce: Uint8Array } {
   const items = body.subarray(body[0] === 0xf8 ? 2 : 3)
   if (items.length < 99 || items[0] !== 0xb8 || items[1] !== 64 || items[66] !== 0xa0)
-    throw breach('its handshake is malformed')
+    throw breach('malformed handshake')
   return { ephemeralId: items.subarray(2, 66), nonce: items.subarray(67, 99) }
 }
 
@@ -97,12 +100,11 @@ function encrypt(plain: Uint8Array, remoteId: Uint8Array): Uint8Array {
 }
 
 function decrypt(message: Uint8Array, size: Uint8Array, own: ECDH): Uint8Array {
-  if (message.length < KEY_BYTES + IV_BYTES + TAG_BYTES) throw breach('its handshake is too short')
+  if (message.length < KEY_BYTES + IV_BYTES + TAG_BYTES) throw breach('handshake is too short')
   const iv = message.subarray(KEY_BYTES, KEY_BYTES + IV_BYTES)
   const text = message.subarray(KEY_BYTES + IV_BYTES, -TAG_BYTES)
   const { crypt, tag } = ecies(agree(own, message.subarray(1, KEY_BYTES)), iv, size)
-  if (!timingSafeEqual(tag(text), message.subarray(-TAG_BYTES)))
-    throw breach('its handshake is not authentic')
+  if (!timingSafeEqual(tag(text), message.subarray(-TAG_BYTES))) throw breach('handshake has an invalid MAC')
   return crypt(text)
 }
 
@@ -123,7 +125,7 @@ function agree(own: ECDH, id: Uint8Array): Uint8Array {
   try {
     return own.computeSecret(concatBytes(UNCOMPRESSED, id))
   } catch (cause) {
-    throw breach('its public key is not on the curve', cause)
+    throw breach('public key is not on the curve', cause)
   }
 }
 
@@ -132,5 +134,5 @@ export function xor(a: Uint8Array, b: Uint8Array): Uint8Array {
 }
 
 export function breach(what: string, cause?: unknown): Fault<'peer/protocol'> {
-  return new Fault('peer/protocol', `the peer does not speak RLPx: ${what}`, {}, { cause })
+  return new Fault('peer/protocol', `RLPx protocol violation: ${what}`, {}, { cause })
 }

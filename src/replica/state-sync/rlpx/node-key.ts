@@ -1,10 +1,15 @@
-/** The private key of a peer. It outlives the process, because a client trusts a peer by its key. */
+/**
+ * The replica's devp2p node key. It is kept on disk because an execution client identifies trusted peers by
+ * key.
+ */
 import { randomBytes } from 'node:crypto'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 
 const KEY_BYTES = 32
 
-/** Reads the key, or creates it where the file is absent or was not written to its end. */
+/**
+ * Loads the 32-byte private key at `path`, or generates and saves one if the file is missing or incomplete.
+ */
 export function nodeKeyIn(path: string): Uint8Array {
   const stored = existsSync(path) ? readFileSync(path) : undefined
   if (stored?.length === KEY_BYTES) return stored

@@ -1,4 +1,7 @@
-/** Answers members that take the state from this replica. Each answer is one short read. */
+/**
+ * Serves state sync requests from other members: ranges, bytecode, old blocks, prestates and join points.
+ * Each response is one short read.
+ */
 import { refOf } from '#chain/block/frame.ts'
 import type { Exchange } from '#net/exchange.ts'
 import { compareBytes } from '#lib/bytes.ts'
@@ -23,7 +26,12 @@ const PACKS_MAX = 128
 const ROWS_MAX = 4_096
 const NOTHING = new Uint8Array(0)
 
-/** @param prove the level that this replica needs of a frame. The frames of a gap never reach `root`. */
+/**
+ * Creates the handler for state requests from other members.
+ *
+ * @param prove the proof level that this replica requires of a frame. Frames that a master executes on a
+ *   replica's prestate never reach `root`, so a replica that requires it serves no prestates.
+ */
 export function giveState(
   store: Pick<Store, 'snapshot'>,
   copy: Pick<KeyValue, 'read'>,
@@ -43,9 +51,10 @@ export function giveState(
       withCopy(store, (snapshot) =>
         reading(copy, (tx) => {
           if (!isKey(from)) throw malformed()
-          // The copier may have written since the snapshot read its mark.
+          // The syncer may have written since the snapshot read its cursor.
           const mark = readMark(tx)
-          if (mark === undefined || !isTrueFor(mark, snapshot)) throw notNow('the copy has just changed')
+          if (mark === undefined || !isTrueFor(mark, snapshot))
+            throw notNow('synced state changed during the request')
           if (compareBytes(from, mark.next) >= 0) return { ...mark, packs: NOTHING, to: from }
           return { ...mark, ...copiedPacks(tx, mark, { from, packsMax: PACKS_MAX }) }
         }),
@@ -53,8 +62,8 @@ export function giveState(
     rows: ({ from }) =>
       withCopy(store, (snapshot, mark) => {
         if (from.length !== ACCOUNT_KEY_BYTES && from.length !== SLOT_KEY_BYTES) throw malformed()
-        // Only with a whole copy does this replica have the code of every account at the rows' block.
-        if (!isEnd(mark.next)) throw notNow('the replica has not copied the whole state yet')
+        // Only after a complete sync does this replica have the code of every account at the rows' block.
+        if (!isEnd(mark.next)) throw notNow('replica has not finished state sync')
         if (trustIn(snapshot).isInDoubt) throw notNow('masters dispute a block')
         const at = blockToRead(snapshot)
         const { rows, next = NOTHING } = snapshot.topRows(at.number, { from, rowsMax: ROWS_MAX })
@@ -69,7 +78,7 @@ export function giveState(
     slotCount: ({ account }) =>
       withCopy(store, (_, mark) => {
         if (account.length !== HASH_BYTES) throw malformed()
-        if (!isEnd(mark.next)) throw notNow('the replica has not copied the whole state yet')
+        if (!isEnd(mark.next)) throw notNow('replica has not finished state sync')
         return { slots: reading(copy, (tx) => copiedSlotCount(tx, mark, account)) }
       }),
     older({ hash }) {
@@ -82,5 +91,5 @@ export function giveState(
 }
 
 function malformed(): Fault {
-  return new Fault('copy/malformed', 'a key of the request has a wrong length')
+  return new Fault('copy/malformed', 'request contains a key of the wrong length')
 }

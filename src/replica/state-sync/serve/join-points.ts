@@ -1,6 +1,7 @@
 /**
- * Keeps a join point for new replicas (store/base-state/join-point.ts). A candidate waits in memory until its head is final.
- * Then it replaces the one that is offered, which is stored with the copy.
+ * Maintains a join point: the feed position and metadata from which a new replica can start
+ * (store/base-state/join-point.ts). A candidate stays in memory until its head is finalized. It then replaces
+ * the offered join point, which is stored with the synced state.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { utf8 } from '#lib/bytes.ts'
@@ -16,7 +17,10 @@ import { notNow, trustIn, withCopy } from '#replica/state-sync/steady.ts'
 
 const OFFERED = utf8('join point')
 
-/** Returns one step, for a replica with a whole copy. @throws Fault copy/not-now, store/* from the step */
+/**
+ * Creates the function that updates the join point, to be called periodically once state sync is complete.
+ * That function throws Fault copy/not-ready or store/*.
+ */
 export function keepJoinPoints(
   everyMs: number,
   {
@@ -47,19 +51,21 @@ export function keepJoinPoints(
     })
 }
 
-/** A new store cannot undo its first block, not even for a moment. */
+/**
+ * Checks that the block is canonical and was never reorged out: a new store cannot undo its first block, even
+ * briefly.
+ */
 function hasStayed({ number, hash }: BlockRef, snapshot: Snapshot): boolean {
   return snapshot.hashAt(number) === hash && removedFrame(snapshot, hash) === undefined
 }
 
 /**
- * Needs no store, so a replica that has lost its store can start from its own join point.
- * @throws Fault copy/not-now
+ * Returns the encoded join point on offer. It does not read the store, so a replica that has lost its store
+ * can start from its own join point.
+ * @throws Fault copy/not-ready
  */
 export function offeredJoinPoint(tx: ReadTx): Uint8Array {
   const point = getParts(tx, 'side', OFFERED)
   if (point !== undefined) return point
-  throw notNow(
-    'the replica has no join point yet: that needs the whole state, and a later block that is final',
-  )
+  throw notNow('replica has no join point yet: state sync must complete and a later block must be finalized')
 }

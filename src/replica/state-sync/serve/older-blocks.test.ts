@@ -8,7 +8,7 @@ import { olderTaker } from './older-blocks.ts'
 
 const HASH = `0x${'ab'.repeat(32)}` as BlockHash
 
-test('a taker keeps only its connection to the replica that has the block', async () => {
+test('the backfill client keeps only its connection to the replica that has the block', async () => {
   const connections = new Map<string, AbortSignal>()
   const call = async (address: string, signal: AbortSignal): Promise<AskState> => {
     connections.set(address, signal)

@@ -1,4 +1,7 @@
-/** Older blocks between replicas, so that only one of them asks the execution client. The taker proves each block. */
+/**
+ * Server and client for backfill between replicas, so that only one of them requests old blocks from the
+ * execution client. The receiver verifies each block.
+ */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import { encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
@@ -10,7 +13,11 @@ import { SYNC_BACKOFF_MAX_MS } from '#replica/state-sync/limits.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import type { AskState, OlderBlock } from '#link/codec/state-sync.ts'
 
-/** @param isCopying this replica still takes older blocks from a client */
+/**
+ * Returns the block with this hash and its receipts, or an empty response if the store lacks it.
+ * @param isBackfilling whether this replica is still backfilling from an execution client, so the block may
+ *   arrive later
+ */
 export function giveOlder(store: Pick<Store, 'snapshot'>, hash: Uint8Array, isCopying: boolean): OlderBlock {
   return inSnapshot(store, (snapshot) => {
     const number = snapshot.numberOf(toHex(hash) as BlockHash) ?? -1
@@ -22,8 +29,9 @@ export function giveOlder(store: Pick<Store, 'snapshot'>, hash: Uint8Array, isCo
 }
 
 /**
- * Asks the replicas in order, and stays with the first that has the block or will have it. The function gives
- * undefined if there is none, and then rests for a while.
+ * Creates a function that requests a block from other replicas. It tries them in order and stays connected to
+ * the first that has the block or will have it. If none does, it returns undefined and skips all replicas for
+ * a while.
  */
 export function olderTaker(
   addresses: () => readonly string[],

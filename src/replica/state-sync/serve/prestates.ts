@@ -1,7 +1,7 @@
 /**
- * Gives a master the state that a block reads, if its client has forgotten that state. The master is some
- * blocks ahead of this store, and perhaps on another branch. So the changes of the blocks that it asked for
- * last are kept.
+ * Serves a master the prestate of a block (the state that it reads) when the master's execution client has
+ * pruned that state. The master is some blocks ahead of this store, possibly on another branch, so the state
+ * changes of the most recently requested blocks are cached.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { blockFromRlp } from '#chain/block/block-rlp.ts'
@@ -30,15 +30,15 @@ export function givePrestates(store: Pick<Store, 'snapshot'>): NonNullable<State
     inSnapshot(store, (snapshot) => {
       const mark = snapshot.copied()
       if (snapshot.catchingUpTo !== undefined || !(mark ?? snapshot.baseMark()))
-        throw notNow('the replica has no copy of the state that fits its chain')
+        throw notNow('replica has no synced state for its chain')
       if (snapshot.holds === 'index' || (mark && !isEnd(mark.next))) return { rows: [] }
       if (trustIn(snapshot).revision !== revision)
-        throw notNow('the replica and the master have not read the same fences')
+        throw notNow('replica and master have not read the same fences')
       if (recentRevision !== revision) recent.clear()
       recentRevision = revision
       const block = { ...blockFromRlp(decodeRlp(rlp)), senders }
       if (senders.length !== block.transactions.length || senders.some(({ length }) => length !== 20))
-        throw new Fault('copy/malformed', 'the request does not have a sender for each transaction')
+        throw new Fault('copy/malformed', 'request must have one sender for each transaction')
       const { header } = block
       const rules = configIn(chainConfig).rulesAt(header.number, header.timestamp)
       const { rows, delta } = recordPrestate(block, rules, stateBefore(header, snapshot, recent))
@@ -48,7 +48,11 @@ export function givePrestates(store: Pick<Store, 'snapshot'>): NonNullable<State
     })
 }
 
-/** Frames that a fence has made void count as not applied. @throws Fault copy/not-now */
+/**
+ * Returns the state at the parent of `header`, from the store and the cached blocks in `recent`. Frames that
+ * a fence has voided count as not applied.
+ * @throws Fault copy/not-ready
+ */
 export function stateBefore(
   header: Header,
   snapshot: Snapshot,
@@ -59,12 +63,12 @@ export function stateBefore(
   const { voidFrom = Number.POSITIVE_INFINITY } = trustIn(snapshot)
   while (oldest.number > voidFrom || snapshot.hashAt(oldest.number - 1) !== oldest.parentHash) {
     const parent = recent.get(oldest.parentHash)
-    if (parent === undefined) throw notNow(`the replica has not applied the parent of block ${header.number}`)
+    if (parent === undefined) throw notNow(`replica has not applied the parent of block ${header.number}`)
     between.unshift(parent)
     oldest = parent.block.header
   }
   if (oldest.number <= snapshot.historyFrom)
-    throw notNow(`block ${header.number} is below the replica's horizon`)
+    throw notNow(`block ${header.number} is older than the replica's state history`)
   return stateAfter(snapshot.stateAt(oldest.number - 1), between, unpaced)
 }
 
@@ -72,11 +76,6 @@ function configIn(text: string): ChainConfig {
   try {
     return parseChainConfig(JSON.parse(text))
   } catch (cause) {
-    throw new Fault(
-      'copy/malformed',
-      `the rules of the chain cannot be read: ${messageOf(cause)}`,
-      {},
-      { cause },
-    )
+    throw new Fault('copy/malformed', `cannot parse chain config: ${messageOf(cause)}`, {}, { cause })
   }
 }

@@ -1,4 +1,7 @@
-/** Members call at the link of an answer thread. The copier's thread answers them, so that no user waits for its reads. */
+/**
+ * Relays state requests between threads. Other members connect to the link of an RPC thread, but the state
+ * sync thread handles their requests, so that its reads never delay JSON-RPC callers.
+ */
 import type { Exchange } from '#net/exchange.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Mailbox } from '#io/mailbox.ts'
@@ -9,7 +12,11 @@ export interface RelayedRequest {
 }
 export type RelayedResponse = RelayedRequest | { readonly id: number; readonly refusal: string }
 
-/** The end in an answer thread. Each connection of the door has one request under way, which limits them here. */
+/**
+ * Creates the RPC thread's end of the relay: a handler that forwards each request to the state sync thread.
+ * Each connection has at most one request in flight, which bounds the number pending here. The handler throws
+ * a Fault if the request is rejected.
+ */
 export function relayTo(copier: Mailbox<RelayedRequest, RelayedResponse>): Exchange {
   const waiting = new Map<number, (response: RelayedResponse) => void>()
   let lastId = 0
@@ -24,6 +31,10 @@ export function relayTo(copier: Mailbox<RelayedRequest, RelayedResponse>): Excha
   }
 }
 
+/**
+ * Serves the requests that an RPC thread relays, in the state sync thread. A Fault from `handle` is sent back
+ * as a rejection.
+ */
 export function answerRelayed(answerer: Mailbox<RelayedResponse, RelayedRequest>, answer: Exchange): void {
   const respond = async ({ id, bytes }: RelayedRequest): Promise<void> => {
     try {

@@ -1,7 +1,8 @@
 /**
- * Ranges of the state from an execution client whose chain keeps growing. One page of accounts is read with
- * all their slots at one block. If the client forgets that block first, the next page begins at the key that
- * was reached, at a newer block. That key may be in the middle of a contract. No trie node is ever healed.
+ * State sync source that reads from an execution client over snap/1 while its chain keeps growing. Each page
+ * of accounts is read with all its storage at one block. If the client prunes that block's state first, the
+ * next page starts at the key reached so far, possibly inside a contract, at a newer block. Unlike geth's
+ * snap sync, there is no trie healing.
  */
 import { refOf } from '#chain/block/frame.ts'
 import { rlpStrings } from '#chain/codec/rlp-fields.ts'
@@ -50,7 +51,7 @@ export function clientSource(name: string, ask: AskSnap, blockToRead: () => Head
   }
 }
 
-/** One range for each request of slots. */
+/** Downloads one page of accounts with their storage, yielding one range for each storage request. */
 async function* rangesOfPage(ask: AskSnap, at: Header, first: Uint8Array): AsyncGenerator<Range> {
   const page = await fetchAccounts(ask, at, splitKey(first).account)
   const end = page.hasMore ? nextHash((page.items.at(-1) as Account).hash) : END_KEY
@@ -70,7 +71,7 @@ async function* rangesOfPage(ask: AskSnap, at: Header, first: Uint8Array): Async
 
 /**
  * Lists accounts with their slots, up to the first slot that is not in `storages`.
- * @param begun an account whose own entry is in the copy already
+ * @param begun an account whose own entry is already synced
  */
 function interleave(
   accounts: readonly Account[],

@@ -4,7 +4,7 @@ import { parseEnode, placesOf } from './enode.ts'
 
 const enode = (place: string): string => `enode://${'aB'.repeat(64)}@${place}`
 
-test("a client is looked for at its master's host, and then at the address that it names", () => {
+test("dialCandidates lists the master's host first, then the address that the client advertises", () => {
   const hosts = (place: string, link: string): string =>
     placesOf(parseEnode(enode(place)), link)
       .map(({ host, port }) => `${host} ${port}`)
@@ -14,7 +14,7 @@ test("a client is looked for at its master's host, and then at the address that 
   assert.equal(hosts('192.0.2.1:1', '[::1]:8641'), '::1 1, 192.0.2.1 1')
 })
 
-test('an address without a key or an open port is refused', () => {
+test('parseEnode rejects an address without a key or a valid port', () => {
   for (const wrong of ['127.0.0.1:30303', enode('127.0.0.1:0'), enode('127.0.0.1:70000'), enode('host')])
     assert.throws(() => parseEnode(wrong), { code: 'peer/address' })
 })

@@ -1,4 +1,4 @@
-/** Addresses of peer ports, as execution clients print them. */
+/** Parses enode URLs, and chooses the addresses at which to dial an execution client. */
 import { fromHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { PeerAddress } from '#io/net/peer.ts'
@@ -6,7 +6,10 @@ import type { PeerAddress } from '#io/net/peer.ts'
 const ENODE = /^enode:\/\/([0-9a-f]{128})@\[?([^\s?[\]]+?)\]?:(\d{1,5})(\?\S*)?$/i
 const PORT_MAX = 65_535
 
-/** @throws Fault peer/address */
+/**
+ * Parses `enode://KEY@HOST:PORT` into the 64-byte node ID, host and TCP port.
+ * @throws Fault peer/address if the URL is malformed or its port is 0
+ */
 export function parseEnode(enode: string): PeerAddress {
   const [, key, host, port] = ENODE.exec(enode) ?? []
   if (host !== undefined && Number(port) > 0 && Number(port) <= PORT_MAX)
@@ -18,8 +21,9 @@ export function parseEnode(enode: string): PeerAddress {
 }
 
 /**
- * A client names its public address, which its own network often cannot reach. But it runs beside its master. So the
- * master's host is tried first. A wrong host cannot answer, because it lacks the key.
+ * Lists the addresses to dial, in order. A client advertises its public address, which is often unreachable
+ * from its own network. It runs next to its master, so the master's host is tried first. A wrong host cannot
+ * complete the handshake, because it lacks the key.
  */
 export function placesOf(peer: PeerAddress, masterLink: string): PeerAddress[] {
   const host = masterLink.startsWith('unix:') ? '127.0.0.1' : masterLink.replace(/^\[|\]?:\d+$/g, '')

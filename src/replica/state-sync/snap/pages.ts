@@ -1,4 +1,7 @@
-/** Pages of accounts and slots from a peer, each proven before it is returned (devp2p, caps/snap.md). */
+/**
+ * Fetches pages of accounts and storage slots over snap/1, and verifies each range proof before returning the
+ * page (devp2p, caps/snap.md).
+ */
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList, rlpOf, rlpPairs, rlpStrings } from '#chain/codec/rlp-fields.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -35,7 +38,10 @@ export function hasStorage({ storageRoot }: Account): boolean {
   return !equalBytes(storageRoot, NO_STORAGE)
 }
 
-/** Accounts from the hash `origin` on. @throws Fault copy/state-gone, chain/range-proof, and those of `ask` */
+/**
+ * Fetches and verifies a page of accounts, starting at the hash `origin`.
+ * @throws Fault copy/state-unavailable, chain/range-proof, and those of `sendRequest`
+ */
 export async function fetchAccounts(ask: AskSnap, at: Header, origin: Uint8Array): Promise<Page<Account>> {
   const [accounts, nodes] = await ask('accounts', [at.stateRoot, origin, LAST_HASH, PAGE_BYTES])
   const items = rlpList(accounts, 'accounts').map(readAccount)
@@ -48,7 +54,7 @@ export async function fetchAccounts(ask: AskSnap, at: Header, origin: Uint8Array
   return { items, hasMore: proveRange(at.stateRoot, { origin, leaves, proof }) }
 }
 
-/** On the wire, the root of an empty storage and the hash of no code are left out. */
+/** Decodes an account in snap's slim format, which omits the empty storage root and the empty code hash. */
 function readAccount(item: RlpItem): Account {
   const [hash, slim] = rlpList(item, 'an account')
   const [nonce, balance, storageRoot, codeHash] = rlpStrings(slim, 'an account')
@@ -62,9 +68,10 @@ function readAccount(item: RlpItem): Account {
 }
 
 /**
- * A page of slots for each of the first contracts, at least one. Only the last page can have more behind it.
- * @param origin the hash at which the first contract's page begins
- * @throws as fetchAccounts
+ * Fetches and verifies a page of slots for each contract in a non-empty prefix of `contracts`. Only the last
+ * page can be partial.
+ * @param origin the slot hash at which the first contract's page starts
+ * @throws the same Faults as fetchAccounts
  */
 export async function fetchSlots(
   ask: AskSnap,
@@ -77,7 +84,7 @@ export async function fetchSlots(
   const proof = rlpStrings(nodes, 'a proof')
   if (lists.length === 0 && proof.length === 0) throw stateGone(at)
   const builder = new RootBuilder()
-  // A proof without a list says that the first contract has no slot from the origin on.
+  // A proof without a list claims that the first contract has no slot at or after the origin.
   return contracts.slice(0, Math.max(1, lists.length)).map(({ hash: account, storageRoot }, i, answered) => {
     const leaves = rlpPairs(lists[i] ?? [], 'a slot')
     const claim = {
@@ -97,8 +104,10 @@ export async function fetchSlots(
 }
 
 /**
- * The size of a contract, from the share of all hashes that some of its slots span. They are taken at the hash of a
- * block, where the contract's author cannot have crowded them. @throws those of `ask`
+ * Estimates a contract's slot count from the fraction of the hash space that a sample of its slots spans. The
+ * sample starts at a point derived from the block hash, so the contract's author cannot have clustered slots
+ * there.
+ * @throws the Faults of `sendRequest`
  */
 export async function guessSlots(ask: AskSnap, at: Header, account: Uint8Array): Promise<number | undefined> {
   const origin = fromHex(at.hash)
@@ -113,7 +122,7 @@ export async function guessSlots(ask: AskSnap, at: Header, account: Uint8Array):
 function stateGone({ number }: Header): Fault<'copy/state-gone'> {
   return new Fault(
     'copy/state-gone',
-    `the execution client does not give the state of block ${number}: it is too far from this replica's head, or is still syncing`,
+    `execution client does not serve the state of block ${number}: it is too far from this replica's head, or is still syncing`,
     { block: number },
   )
 }

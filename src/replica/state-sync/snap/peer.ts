@@ -1,7 +1,8 @@
 /**
- * A peer of an execution client that asks for state and has nothing to give. A client speaks snap/1 only beside eth,
- * so this peer also greets in eth/69, as a node of the client's network that has only the genesis (devp2p: rlpx.md,
- * caps/eth.md, caps/snap.md). Nothing that the client says here is trusted.
+ * A minimal devp2p peer that requests state from an execution client and serves nothing. Clients accept
+ * snap/1 only together with eth, so it also performs the eth/69 handshake, as a node of the client's network
+ * that has only the genesis block (devp2p: rlpx.md, caps/eth.md, caps/snap.md). Nothing that the client sends
+ * is trusted.
  */
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
@@ -13,7 +14,8 @@ import type { PeerAddress, PeerConnection, PeerDialer, PeerMessage } from '#io/n
 
 const [HELLO, DISCONNECT, PING, PONG] = [0, 1, 2, 3]
 /**
- * The 18 codes of eth/69 begin here, and those of snap follow. A response has the code after its request's.
+ * The 18 message codes of eth/69 start here, and those of snap follow. A response's code is its request's
+ * plus one.
  */
 const STATUS = 16
 /** GetBlockHeaders, GetBlockBodies, GetPooledTransactions, GetReceipts. */
@@ -25,14 +27,15 @@ const P2P_VERSION = 5
 const TIMEOUT_MS = 30_000
 const TOO_MANY_PEERS = 4
 const REASONS: Readonly<Record<number, string>> = {
-  3: 'it has no use for this peer, because it is syncing or does not speak eth/69 and snap/1',
-  [TOO_MANY_PEERS]: 'it has too many peers',
-  5: 'a peer with the same key is connected',
-  8: 'it is stopping',
+  3: 'useless peer (the client is syncing, or does not support eth/69 and snap/1)',
+  [TOO_MANY_PEERS]: 'too many peers',
+  5: 'a peer with the same key is already connected',
+  8: 'client is shutting down',
 }
 
 /**
- * Sends the fields of a request without its id, and gives those of the response. One call at a time.
+ * Sends a snap request and returns the fields of the response, both without the request ID. Only one call may
+ * be in flight.
  * @throws Fault peer/*, chain/rlp, chain/malformed
  */
 export type AskSnap = (
@@ -40,7 +43,11 @@ export type AskSnap = (
   fields: readonly RlpItem[],
 ) => Promise<readonly RlpItem[]>
 
-/** The connection lasts until the signal is aborted. @throws Fault peer/full, and as AskSnap */
+/**
+ * Connects to an execution client and performs the handshakes. The connection lasts until the signal is
+ * aborted.
+ * @throws Fault peer/full, and the Faults of SnapRequester
+ */
 export async function dialSnap(
   address: PeerAddress,
   { dialer, clock }: { readonly dialer: PeerDialer; readonly clock: Clock },
@@ -48,7 +55,7 @@ export async function dialSnap(
 ): Promise<AskSnap> {
   const failed = new AbortController()
   const inTime = async <T>(work: Promise<T>): Promise<T> => {
-    const late = new Fault('peer/lost', `the peer port ${address.host}:${address.port} does not answer`)
+    const late = new Fault('peer/lost', `request to P2P port ${address.host}:${address.port} timed out`)
     const timer = clock.after(TIMEOUT_MS, () => failed.abort(late))
     try {
       return await work
@@ -87,8 +94,8 @@ export async function dialSnap(
 async function greet(connection: PeerConnection, id: Uint8Array): Promise<void> {
   const expect = async (wanted: number): Promise<readonly RlpItem[]> => {
     const { code, data } = await receive(connection)
-    if (code === wanted) return rlpList(decodeRlp(data), 'a greeting')
-    throw new Fault('peer/protocol', `the peer greets with message ${code}, not with ${wanted}`)
+    if (code === wanted) return rlpList(decodeRlp(data), 'a handshake message')
+    throw new Fault('peer/protocol', `expected handshake message ${wanted} from peer, got ${code}`)
   }
   const capabilities = Object.entries({ eth: 69, snap: 1 }).map(([name, version]) => [
     utf8(name),
@@ -96,12 +103,12 @@ async function greet(connection: PeerConnection, id: Uint8Array): Promise<void> 
   ])
   send(connection, HELLO, [rlpOf(P2P_VERSION), utf8('drover'), capabilities, rlpOf(0), id])
   await expect(HELLO)
-  // Version, network, genesis and fork id; then the oldest block, the newest one and its hash.
+  // Status: version, network ID, genesis hash, fork ID, earliest block, latest block, latest block hash.
   const status = await expect(STATUS)
   send(connection, STATUS, [...status.slice(0, 4), rlpOf(0), rlpOf(0), rlpBytes(status[2], 'the genesis')])
 }
 
-/** The next message that is not a request of the client. Those get an empty response. */
+/** Returns the next message that is not a ping or an eth request. Those get a pong or an empty response. */
 async function receive(connection: PeerConnection): Promise<PeerMessage> {
   for (;;) {
     const { code, data } = await connection.receive()
@@ -117,8 +124,11 @@ function send(connection: PeerConnection, code: number, item: RlpItem): void {
   connection.send({ code, data: encodeRlp(item) })
 }
 
-/** Clients send the reason alone or in a list. It is the last byte of both. */
+/**
+ * Builds the Fault for a Disconnect. Clients send the reason bare or in a list; it is the last byte in both
+ * cases.
+ */
 function disconnected(reason: number): Fault {
-  const message = `the execution client closed its peer port: ${REASONS[reason] ?? `reason ${reason & 0x3f}`}`
+  const message = `execution client disconnected: ${REASONS[reason] ?? `reason ${reason & 0x3f}`}`
   return new Fault(reason === TOO_MANY_PEERS ? 'peer/full' : 'peer/lost', message, { reason })
 }

@@ -1,4 +1,7 @@
-/** A chain with true state roots on which accounts, slots and codes come, change and go at random. */
+/**
+ * A test chain with real state roots, on which accounts, slots and bytecode are created, changed and deleted
+ * at random.
+ */
 import type { Frame } from '#chain/block/frame.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
@@ -12,7 +15,7 @@ import type { Prng } from '#lib/prng.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import type { ServedState } from './snap-node.ts'
 
-/** The number of slots that each account can have. The first one's take several packs. */
+/** The number of slots that each account can have. The first account's slots span several packs. */
 const ROOMS = [90, 8, 3, 2, 1, 1, 1, ...Array<number>(13).fill(0)]
 const CODES = [0, 0, 1, 23, 24, 2_500].map((length) => new Uint8Array(length).fill(7))
 const ADDRESSES = ROOMS.map((_, i) => makeAddress(i + 1))
@@ -21,7 +24,10 @@ export const KEYS = ROOMS.map((room, i) => ({
   slots: Array.from({ length: room + 1 }, (_, slot) => bigintTo(BigInt(slot), 32)),
 }))
 
-/** It does not exist if the balance is 0. Accounts with room for slots never go, as from Cancun on. */
+/**
+ * A balance of 0 means that the account does not exist. Accounts that can have slots are never deleted, as
+ * since Cancun.
+ */
 interface Account {
   readonly balance: bigint
   readonly code: Uint8Array
@@ -30,7 +36,7 @@ interface Account {
 
 export interface TestBlock {
   readonly header: Header
-  /** Undefined of the first block. */
+  /** Undefined for the first block. */
   readonly frame?: Frame
   readonly accounts: readonly Account[]
   readonly served: ServedState

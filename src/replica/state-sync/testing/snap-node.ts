@@ -1,4 +1,7 @@
-/** The peer port of a simulated execution client: it greets and serves snap/1 as geth 1.17.8 does, with tiny pages. */
+/**
+ * The P2P port of a simulated execution client. It performs the handshake and serves snap/1 as geth 1.17.8
+ * does, with tiny pages.
+ */
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpList, rlpOf, rlpStrings } from '#chain/codec/rlp-fields.ts'
 import type { ServedTrie } from '#chain/proof/testing/served-trie.ts'
@@ -20,10 +23,10 @@ export interface ServedState {
 }
 
 export interface SnapNode {
-  /** Undefined if the client has forgotten it. */
+  /** Returns undefined if the client has pruned the state. */
   stateOf(root: Hex): ServedState | undefined
   codeOf(hash: Hex): Uint8Array | undefined
-  /** Leaves in the next page. */
+  /** Returns the number of leaves in the next page. */
   pageSize(): number
   delayMs(): number
   /** Changes or drops what the client sends. */
@@ -83,7 +86,10 @@ function slim(field: Uint8Array): Uint8Array {
   return [EMPTY_TRIE_ROOT, EMPTY_CODE_HASH].includes(toHex(field)) ? new Uint8Array(0) : field
 }
 
-/** Whole storages have no proof. The first partial one has, and ends the response. */
+/**
+ * Builds a StorageRanges response. Complete storage tries have no proof; the first partial one has one and
+ * ends the response.
+ */
 function slots(storages: readonly ServedTrie[], origin: Uint8Array, size: number): RlpItem[] {
   const lists: RlpItem[] = []
   let left = size

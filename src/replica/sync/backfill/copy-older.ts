@@ -1,8 +1,9 @@
 /**
- * Copies the blocks from before the feed into the store, newest first, one in each transaction. The store's
- * oldest block names the next one. So the copy has no state of its own: it resumes after a kill, and starts
- * over when the store does. A pause follows each block in proportion to its time, so a busy client or a busy
- * applier gets less of this work.
+ * Backfill: downloads the blocks that predate the feed into the store, newest first, one per transaction.
+ *
+ * The store's oldest block determines the next one, so backfill keeps no state of its own: it resumes after a
+ * kill, and starts over when the store is reset. Each block is followed by a pause proportional to the time
+ * it took, so backfill slows down when the execution client or the applier is busy.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
@@ -18,27 +19,36 @@ import type { OlderBlock } from '#link/codec/state-sync.ts'
 import { type Ask, fetchOlder, proveGiven } from './fetch-older.ts'
 import { createProgress } from './progress.ts'
 
-/** Pause after a failure, and between checks of a store that needs no block. */
+/** Pause after a failure, and between checks while no block is missing. */
 const REST_MS = 1_000
 
 export interface OlderParts {
   readonly store: Pick<Store, 'snapshot'>
   readonly config: Pick<ChainConfig, 'rulesAt'>
   readonly board: Board
-  /** False if the store cannot be written now. */
+  /** Commits a change. Returns false if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
-  /** The disk has more free space than the copy must leave. */
+  /** Returns whether the disk has more free space than backfill must leave. */
   readonly hasRoom: () => boolean
-  /** One for each master. After a failure the next one is asked. */
+  /** One execution client for each master. After a failure the next one is used. */
   readonly clients: readonly Ask[]
-  /** Other replicas, which are asked first. Undefined if none has the block or will have it. */
+  /**
+   * Fetches a block from other replicas, which are tried first. Returns undefined if none has it or will have
+   * it.
+   */
   readonly members?: ((hash: BlockHash) => Promise<OlderBlock | undefined>) | undefined
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
 }
 
-/** Runs until the signal is aborted. @param blocks counted down from the feed's base, which is the first of them */
+/**
+ * Backfills blocks until the signal is aborted. It waits until the replica is ready, and retries after a
+ * Fault.
+ *
+ * @param blocks how many blocks to store, counting down from the feed's start block, which is included
+ * @param loadPercent the duty cycle, in percent
+ */
 export async function copyOlder(
   { blocks, loadPercent }: { readonly blocks: number; readonly loadPercent: number },
   parts: OlderParts,
@@ -47,32 +57,32 @@ export async function copyOlder(
   const { store, clients, clock, config } = parts
   const progress = createProgress(parts)
   const trouble = logTrouble(parts.log, {
-    says: 'an older block cannot be copied: it is tried again, at each master in turn',
-    over: 'older blocks are copied again',
+    says: 'cannot backfill block: retrying at each master in turn',
+    over: 'backfill resumed',
   })
   const giveWay = (): Promise<void> => clock.sleep(0)
   let turn = 0
   let asksMembers = true
-  /** Gives the pause that must follow. */
+  /** Backfills one block. Returns the pause that must follow, in milliseconds. */
   const copy = async (block: BlockRef): Promise<number> => {
     const startMs = clock.nowMs()
     let given: OlderBlock | undefined
     try {
-      if (!parts.hasRoom()) throw new Fault('history/no-room', 'the disk has less room than --min-free-disk')
+      if (!parts.hasRoom()) throw new Fault('history/no-room', 'free disk space is below --min-free-disk')
       const ask = clients[turn % clients.length] as Ask
       given = asksMembers ? await parts.members?.(block.hash) : undefined
       if (given?.isComing) return REST_MS
       const older = await (given
         ? proveGiven(block.hash, given, giveWay)
         : fetchOlder(block.hash, { ask, config }, giveWay))
-      // The store may have begun again meanwhile.
+      // The store may have been reset in the meantime.
       if (signal.aborted || missingIn(store, blocks)?.next?.hash !== block.hash) return 0
       if (!parts.commit((writer) => writer.prepend(older))) return REST_MS
     } catch (thrown) {
       if (!(thrown instanceof Fault)) throw thrown
       if (thrown.code === 'chain/unknown-fork') {
         blocks = missingIn(store, blocks)?.copied ?? blocks
-        parts.log.warn('the copy of older blocks ends here: the execution client answers for the rest', {
+        parts.log.warn('backfill cannot go past this block: the execution client serves older ones', {
           block: describeBlock(block),
           reason: thrown.message,
         })
@@ -80,7 +90,7 @@ export async function copyOlder(
       }
       if (!signal.aborted)
         trouble.met({ block: describeBlock(block), code: thrown.code, reason: thrown.message })
-      // Members and clients take turns, so that no wrong one stops the copy.
+      // Alternate between replicas and execution clients, so that one faulty source cannot stall backfill.
       if (!asksMembers || parts.members === undefined) turn++
       asksMembers = !asksMembers
       return REST_MS
@@ -101,14 +111,14 @@ export async function copyOlder(
 }
 
 interface Missing {
-  /** Number of the oldest block that is stored whole. */
+  /** Number of the oldest block that is stored in full. */
   readonly oldest: number
   readonly copied: number
   readonly left: number
   readonly next?: BlockRef
 }
 
-/** Undefined while the store is between two blocks. */
+/** Determines which blocks remain to be backfilled. Returns undefined during a multi-transaction commit. */
 function missingIn(store: OlderParts['store'], blocks: number): Missing | undefined {
   const snapshot = store.snapshot()
   try {
@@ -118,7 +128,7 @@ function missingIn(store: OlderParts['store'], blocks: number): Missing | undefi
     const counts = { oldest, left, copied: base + 1 - oldest }
     if (left === 0) return counts
     const hash = oldest > base ? snapshot.hashAt(base) : snapshot.header(oldest)?.parentHash
-    assert(hash !== undefined, 'a store has the headers of its base and of its oldest block')
+    assert(hash !== undefined, 'a store has the headers of its start block and its oldest block')
     return { ...counts, next: { number: oldest - 1, hash } }
   } finally {
     snapshot.release()

@@ -1,7 +1,7 @@
 /**
- * Fetches a block from before the feed, and verifies all of it. Its hash comes from its child. The header
- * must have that hash, body and receipts must have the header's roots, and senders are recovered from the
- * signatures.
+ * Fetches a block for backfill and verifies all of it. The expected hash is its child's parent hash. The
+ * header must have that hash, the body and receipts must match the header's roots, and senders are recovered
+ * from the signatures.
  */
 import { blockFromJson, headerOf, needsRawBlock, receiptFromJson } from '#chain/block/block-json.ts'
 import type { Address, BlockHash } from '#chain/block/block-ref.ts'
@@ -25,11 +25,12 @@ const BLOB_TYPE = 3
 /** About 5 ms of work. */
 const SENDERS_A_TURN = 16
 
-/** Gives the result of a call to an execution client; undefined if there is none now. */
+/** Calls a JSON-RPC method on an execution client. Returns undefined if no result is available now. */
 export type Ask = (method: string, params: readonly unknown[]) => Promise<unknown>
 
 /**
- * @param giveWay lets the thread apply a new block meanwhile
+ * Fetches a block and its receipts from an execution client, and verifies them.
+ * @param yieldToApplier lets the thread apply a new block in the meantime
  * @throws Fault history/unavailable, history/unproven, history/other-rules, chain/*
  */
 export async function fetchOlder(
@@ -42,13 +43,16 @@ export async function fetchOlder(
     if (result !== undefined && result !== null) return result
     throw new Fault(
       'history/unavailable',
-      `${method} has no result: the master or its client is away, or the client does not keep the block`,
+      `${method} returned no result: the master or its execution client is unreachable, or the client does not have the block`,
     )
   }
   const json = await need('eth_getBlockByHash', true)
   const { number, timestamp } = headerOf(json, hash)
   if (config.rulesAt(number, timestamp).set.hasUnprovenTransactions)
-    throw new Fault('chain/unknown-fork', 'its client shows transactions that no root proves')
+    throw new Fault(
+      'chain/unknown-fork',
+      'execution client reports transactions that no header root commits to',
+    )
   const named = jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
   const ommers = await Promise.all(named.map((_, i) => need('eth_getUncleByBlockHashAndIndex', `0x${i}`)))
   const raw = needsRawBlock(json) ? await need('debug_getRawBlock') : undefined
@@ -61,7 +65,10 @@ export async function fetchOlder(
   return { block: { ...block, senders: await recoverSenders(block, giveWay) }, receipts }
 }
 
-/** Like `fetchOlder`, for a block from another replica. @throws Fault history/unproven, chain/* */
+/**
+ * Verifies a block from another replica, with the same root and signature checks as `fetchVerifiedBlock`.
+ * @throws Fault history/unproven, chain/*
+ */
 export async function proveGiven(
   hash: BlockHash,
   given: OlderBlock,
@@ -69,7 +76,7 @@ export async function proveGiven(
 ): Promise<Pick<Frame, 'block' | 'receipts'>> {
   const block = { ...blockFromRlp(decodeRlp(given.rlp)), senders: [] }
   if (block.header.hash !== hash)
-    throw new Fault('history/unproven', 'another replica gives a different block')
+    throw new Fault('history/unproven', 'another replica returned a different block')
   const receipts = given.receipts.map(decodeReceipt)
   refuse(blockDifference(block) ?? receiptsDifference(block, receipts))
   return { block: { ...block, senders: await recoverSenders(block, giveWay) }, receipts }
@@ -78,12 +85,15 @@ export async function proveGiven(
 function refuse(difference: Difference | undefined): void {
   if (difference === undefined) return
   const { field, computed, expected } = difference
-  throw new Fault('history/unproven', `its ${field} is ${computed}, but its header has ${expected}`, {
+  throw new Fault('history/unproven', `computed ${field} is ${computed}, but the header has ${expected}`, {
     field,
   })
 }
 
-/** No root covers this price: a replica computes it. Rules from `eth_config` are wrong for blocks of earlier forks. */
+/**
+ * Checks the blob gas price, which no root covers and which a replica computes itself. Rules from
+ * `eth_config` are wrong for blocks of earlier forks.
+ */
 function checkBlobPrice(
   { header, transactions }: Block,
   receipts: readonly unknown[],
@@ -97,7 +107,7 @@ function checkBlobPrice(
   if (own !== told)
     throw new Fault(
       'history/other-rules',
-      `its blob gas price is ${told} at the client, but ${own} by the rules of this store: lower --block-history`,
+      `blob gas price is ${told} at the execution client, but ${own} under this store's chain config: lower --block-history`,
     )
 }
 
@@ -105,10 +115,9 @@ async function recoverSenders({ transactions }: Block, giveWay: () => Promise<vo
   const senders: Address[] = []
   for (const [i, transaction] of transactions.entries()) {
     if (i % SENDERS_A_TURN === 0) await giveWay()
-    // The first rules accept every signature that a later fork does.
+    // Frontier rules accept every signature that a later fork does.
     const sender = recoverSender(transaction, 'frontier')
-    if (sender === undefined)
-      throw new Fault('history/unproven', `its transaction ${i} has no valid signature`)
+    if (sender === undefined) throw new Fault('history/unproven', `transaction ${i} has an invalid signature`)
     senders.push(sender)
   }
   return senders

@@ -1,4 +1,4 @@
-/** Options of a replica that copies the blocks from before its feed. */
+/** Options for backfill: the download of blocks that predate the feed. */
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
@@ -15,7 +15,10 @@ export const olderOptions = {
 
 export type OlderOptions = OptionValues<typeof olderOptions>
 
-/** The number of blocks in `--block-history`; Infinity for all. @throws Fault options/invalid */
+/**
+ * Parses `--block-history` into a number of blocks, or Infinity for `all`.
+ * @throws Fault options/invalid
+ */
 export function olderBlocksIn({ history }: OlderOptions): number {
   if (history === 'all') return Number.POSITIVE_INFINITY
   if (/^\d{1,10}$/.test(history)) return Number(history)

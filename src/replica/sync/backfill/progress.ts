@@ -1,6 +1,6 @@
 /**
- * Reports the progress of copying older blocks. The estimate follows the last blocks, because their size
- * changes over the years.
+ * Reports backfill progress in metrics, the shared status and log lines. The time estimate uses a moving
+ * average of recent blocks, because block sizes change over the years.
  */
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -35,7 +35,10 @@ export function createProgress({
   let meanMs = 0
   let logged = { ms: Number.NEGATIVE_INFINITY, count }
   return {
-    /** @param ms of one block, with its pause */
+    /**
+     * Records a backfilled block.
+     * @param ms the time that it took, including its pause
+     */
     copied(ms: number, source: 'replica' | 'client'): void {
       if (source === 'replica') fromReplicas++
       meanMs += (ms - meanMs) / Math.min(++count, MEAN_BLOCKS)
@@ -48,8 +51,8 @@ export function createProgress({
       gauges.seconds.set(secondsLeft)
       if (count === logged.count || (left > 0 && clock.nowMs() - logged.ms < LOG_EVERY_MS)) return
       logged = { ms: clock.nowMs(), count }
-      if (left === 0) log.info('the older blocks are copied', { oldest, fromReplicas })
-      else log.info('copying older blocks', { oldest, blocksLeft: left, secondsLeft })
+      if (left === 0) log.info('backfill complete', { oldest, fromReplicas })
+      else log.info('backfilling blocks', { oldest, blocksLeft: left, secondsLeft })
     },
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Counts every alarm of the feed machine, but logs only some. A master that repeats an alarm must not fill
- * the disk.
+ * Reports the alarms that fork choice raises about inconsistent feed records. Every alarm is counted, but log
+ * lines are rate limited, so that a master that repeats an alarm cannot fill the disk.
  */
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -10,7 +10,7 @@ import type { ApplierMetrics } from '#replica/sync/metrics.ts'
 const SAME_ALARM_EVERY_MS = 60_000
 const REMEMBERED_MAX = 256
 
-/** Whether an operator must act, or the trouble passes. */
+/** `error` if an operator must act, `warn` if the problem is transient. */
 const severity = {
   duplicateId: 'error',
   dispute: 'error',
@@ -33,7 +33,7 @@ export function createAlarmLog(parts: {
     if (lastMs !== undefined && nowMs - lastMs < SAME_ALARM_EVERY_MS) return
     if (toldMs.size >= REMEMBERED_MAX) toldMs.clear()
     toldMs.set(key, nowMs)
-    parts.log[severity[code]]('the feed disagrees with itself', {
+    parts.log[severity[code]]('fork choice found inconsistent records on the feed', {
       alarm: code,
       producer,
       facts: JSON.stringify(facts),

@@ -12,7 +12,9 @@ import { announcingStep } from './announce.ts'
 
 const beat = (frame: Frame): RecordBody => beatAt(refOf(frame.block.header))
 
-/** The leader m1 has published blocks 1 to 4 of nine. `short` is another block 2. */
+/**
+ * Sets up a feed on which the leader m1 has published blocks 1 to 4 of nine. `short` is a sibling of block 2.
+ */
 async function reader() {
   const feed = new Feed()
   await feed.begin()
@@ -22,7 +24,7 @@ async function reader() {
   const clock = createVirtualClock()
   const step = announcingStep(createFeedMachine(), { board, clock })
   let next = 0
-  /** Returns the announced number after these records. */
+  /** Applies these records and returns the announced block number. */
   const say = async (master: string, ...bodies: RecordBody[]): Promise<number> => {
     await feed.say(master, ...bodies)
     for (const { bytes } of await feed.log.read(next, { maxBytes: 1 << 20 }))
@@ -39,26 +41,26 @@ async function reader() {
   return { at, short, board, clock, say, stepDown, sayAsTwin }
 }
 
-test('the head of a beat stays announced while its master names the blocks below it', async () => {
+test("a heartbeat's head stays announced while its master publishes the blocks below it", async () => {
   const { at, say } = await reader()
   assert.equal(await say('m1', beat(at(9))), 9)
   assert.equal(await say('m1', ...partsOf(at(5)), headAt(at(5))), 9)
 })
 
-test('a lower head event takes back the beat before it at once', async () => {
+test("a lower head event retracts the preceding heartbeat's head at once", async () => {
   const { at, say, stepDown } = await reader()
   await say('m1', beat(at(9)))
   assert.equal(await stepDown(), 2)
 })
 
-test('an old beat that was appended behind a lower head event counts until the next beat', async () => {
+test('a stale heartbeat appended after a lower head event counts until the next heartbeat', async () => {
   const { at, short, say, stepDown } = await reader()
   await stepDown()
   assert.equal(await say('m1', beat(at(4))), 4)
   assert.equal(await say('m1', beat(short)), 2)
 })
 
-test('a master that was behind its client takes its beats back without a lower head event', async () => {
+test("a master that lagged its client retracts its heartbeat's head without a lower head event", async () => {
   const { at, short, say, stepDown } = await reader()
   await say('m2', headAt(at(1)))
   await stepDown()
@@ -66,7 +68,7 @@ test('a master that was behind its client takes its beats back without a lower h
   assert.equal(await say('m2', headAt(short), beat(short)), 2)
 })
 
-test('the last beat of a master that has died counts for 30 s, however often the others beat', async () => {
+test("a dead master's last heartbeat counts for 30 s, however many heartbeats the others send", async () => {
   const { at, short, clock, say, stepDown } = await reader()
   await stepDown()
   await say('m2', beat(at(4)))
@@ -77,18 +79,18 @@ test('the last beat of a master that has died counts for 30 s, however often the
   assert.equal(await say('m1', beat(short)), 2)
 })
 
-test('a lower head of the cluster takes back at once what all masters have said', async () => {
+test('a lower cluster head retracts the announcements of all masters at once', async () => {
   const { at, say, stepDown } = await reader()
   await say('m2', beat(at(9)))
   assert.equal(await stepDown(), 2)
 })
 
-test('the head of the cluster stays announced when the client of its only master loses blocks', async () => {
+test("the cluster head stays announced when the only master's client loses blocks", async () => {
   const { at, say } = await reader()
   assert.equal(await say('m1', beat(at(2))), 4)
 })
 
-test('a fenced master announces nothing, nor does a second process with the id of a master', async () => {
+test("announcements from a fenced master or from a duplicate of a master's ID are ignored", async () => {
   const { at, say, sayAsTwin } = await reader()
   assert.equal(await say('m2', beat(at(9))), 9)
   assert.equal(await say('m1', { kind: 'fence', master: 'm2', from: 5 }), 4)
@@ -96,7 +98,7 @@ test('a fenced master announces nothing, nor does a second process with the id o
   assert.equal(sayAsTwin(beat(at(9))), 4)
 })
 
-test('a number from the end of the feed counts until its record is applied, whatever is taken before', async () => {
+test("a number read ahead from the feed's end stays announced until its record is applied", async () => {
   const { at, board, say, stepDown } = await reader()
   board.announceAhead(9, 99)
   board.announceAhead(8, 100)

@@ -1,7 +1,10 @@
 /**
- * Keeps the highest announced block on the board. A request for a block up to it waits; a higher block does not exist.
- * It is the highest of the cluster's head and of what each master says now. So it falls when the masters take a block
- * back or fall silent, and each beat corrects what its master said before (decision 37).
+ * Tracks the highest block number that masters have announced, in the shared status. A request for a block up
+ * to that number waits for it; a higher block is treated as nonexistent.
+ *
+ * The number is the maximum of the cluster's head and each master's latest reported head. It falls when
+ * masters retract a block or stop sending heartbeats, and each heartbeat supersedes its master's earlier
+ * reports (docs/decisions/0037).
  */
 import type { Clock } from '#io/clock.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'
@@ -9,28 +12,31 @@ import type { FeedRecord } from '#feed/records/records.ts'
 import type { FeedMachine } from '#feed/fork-choice/machine.ts'
 import type { Board } from '#store/progress/shared-status.ts'
 
-/** Three of the longest beat intervals. The machine's count of beats would not do: masters beat at different rates. */
+/**
+ * Three times the longest heartbeat interval. Fork choice's heartbeat count cannot be used, because masters
+ * send at different rates.
+ */
 const SILENT_MS = 30_000
 
-/** Gives a record to the machine, and returns its effects. */
+/** Passes a record to fork choice, updates the announced number, and returns the effects. */
 export type AnnouncingStep = (position: number, record: FeedRecord) => FeedEffect[]
 
 export function announcingStep(
   machine: FeedMachine,
   { board, clock }: { readonly board: Board; readonly clock: Pick<Clock, 'nowMs'> },
 ): AnnouncingStep {
-  /** By master: the head of its client. */
+  /** The head of each master's execution client, by master ID. */
   const said = new Map<string, { readonly number: number; readonly atMs: number }>()
   return (position, record) => {
     const { body, producer } = record
     const before = machine.headOf(producer)?.number ?? 0
     const effects = machine.step(position, record)
     const atMs = clock.nowMs()
-    // A master that is still higher says so again with its next beat.
+    // A master whose head is still higher reports it again in its next heartbeat.
     if (effects.some((effect) => effect.kind === 'headMoved' && effect.to.number < effect.from.number))
       said.clear()
     if ((body.kind === 'beat' || body.kind === 'headEvent') && machine.positionOf(producer) === position) {
-      // A master that is behind its client names each block on its way up to the head of its beats.
+      // A master that lags its client publishes a head event for each block up to the head in its heartbeats.
       const isOnItsWay = body.kind === 'headEvent' && body.head.number >= before
       const number = Math.max(body.head.number, isOnItsWay ? (said.get(producer)?.number ?? 0) : 0)
       said.set(producer, { number, atMs })

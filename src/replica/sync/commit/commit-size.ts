@@ -1,7 +1,10 @@
-/** Estimates the rows that applying or undoing a block writes. A transaction keeps its dirty pages in memory. */
+/**
+ * Estimates how many rows applying or undoing a block writes. Commits are limited by rows because a
+ * transaction keeps its dirty pages in memory.
+ */
 import type { Frame } from '#chain/block/frame.ts'
 
-/** Header, hashes, machine. */
+/** Fixed cost of a block: header, hashes and fork-choice state. */
 const ROWS_OF_ANY_BLOCK = 20
 /** Assumed if the frame is not available. */
 const ROWS_OF_A_MIDDLING_BLOCK = 3_000
@@ -9,11 +12,11 @@ const ROWS_OF_A_MIDDLING_BLOCK = 3_000
 export function rowsOf(frame: Frame | undefined): number {
   if (frame === undefined) return ROWS_OF_A_MIDDLING_BLOCK
   const { delta, receipts } = frame
-  // The latest value and the one before; changed keys share rows.
+  // The new value and the previous one. The lists of changed keys share rows.
   const state = 2 * (delta.accounts.count + delta.slots.count)
   // The index packs hundreds of entries into a row, so it adds little.
   const logs = receipts.reduce((sum, receipt) => sum + receipt.logs.length, 0)
-  // Body, receipt and the way from its hash to its place.
+  // For each transaction: body, receipt and the lookup entry from its hash to its position.
   return ROWS_OF_ANY_BLOCK + state + 3 * receipts.length + logs
 }
 

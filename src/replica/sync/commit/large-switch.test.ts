@@ -35,17 +35,16 @@ class Killed extends Error {}
 interface Life {
   readonly rowsMax?: number
   readonly trie?: boolean
-  /** Transactions until it is killed. */
+  /** Number of transactions after which the replica is killed. */
   readonly transactions?: number
-  /** Records taken at once. */
+  /** Number of records per batch. */
   readonly atOnce?: number
-  /** Sees the store after each transaction. */
+  /** Inspects the store after each transaction. */
   readonly look?: (snapshot: Snapshot) => void
 }
 
 /**
- * One run of a replica over `kv`, from whatever it finds there to the feed's end; false if it is killed
- * before.
+ * Runs a replica on `kv`, from its stored position to the feed's end. Returns false if it is killed first.
  */
 async function live(feed: Feed, kv: KeyValue, life: Life = {}): Promise<boolean> {
   let left = life.transactions ?? Number.POSITIVE_INFINITY
@@ -70,7 +69,7 @@ async function live(feed: Feed, kv: KeyValue, life: Life = {}): Promise<boolean>
       log: silent,
       moved: () => {},
     },
-    // Two block times pass at each look: nothing is held back.
+    // Each clock read advances by two block times, so the reorg hold never delays a head.
     clock: { ...clock, nowMs: () => (nowMs += 100_000) },
     board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
     metrics: createApplierMetrics(createMeterRegistry()),
@@ -95,10 +94,10 @@ async function live(feed: Feed, kv: KeyValue, life: Life = {}): Promise<boolean>
 }
 
 const rowsMaxOf = fc.constantFrom(1, 40, 70, 150)
-/** Up, and deep back and up again. */
+/** Four new blocks, a deep reorg, and a shallow one. */
 const deep = [0, 0, 0, 0, 4, 1].map((depth) => ({ depth, parts: 1, sibling: 'none' }) as const)
 
-test('killed after any transaction of any switch, a store becomes row by row the one that made each switch at once', async () => {
+test('a store killed after any transaction of a split reorg ends up identical to one that committed it at once', async () => {
   let halves = 0
   await fc.assert(
     fc.asyncProperty(plansOf(7), rowsMaxOf, fc.constantFrom(1, 7, 1_000), async (plan, rowsMax, atOnce) => {
@@ -111,7 +110,7 @@ test('killed after any transaction of any switch, a store becomes row by row the
         const kv = memoryKeyValue()
         const isWhole = await live(feed, kv, { rowsMax, transactions, atOnce })
         halves += isHalf(kv) ? 1 : 0
-        // The next run may be of another version, with another limit.
+        // The next run may be a different version, with a different limit.
         await live(feed, kv, { rowsMax: transactions % 2 === 0 ? rowsMax : 90, atOnce })
         const found = chainRows(kv, atOnce)
         for (const table of Object.keys(expected))
@@ -125,9 +124,12 @@ test('killed after any transaction of any switch, a store becomes row by row the
     }),
     { numRuns: 6, examples: [[deep, 40, 1]] },
   )
-  assert.ok(halves > 0, `${halves} kills in the middle of a switch`)
+  assert.ok(halves > 0, `${halves} kills in the middle of a split reorg`)
 })
-/** In batches, how much is written of the records after the last decision depends on where they begin. */
+/**
+ * Dumps the rows to compare. With batches, how much is written after the last decision depends on the batch
+ * boundaries.
+ */
 function chainRows(kv: KeyValue, atOnce: number): Record<string, readonly string[]> {
   const { meta, side, ...rest } = allRows(kv)
   return atOnce === 1 ? { meta, side, ...rest } : rest
@@ -140,7 +142,7 @@ function isHalf(kv: KeyValue): boolean {
   return snapshot.catchingUpTo !== undefined
 }
 
-test('a reader between two transactions sees what a store without limit shows, or that nothing may be served', async () => {
+test('between two transactions of a split reorg, a reader sees a consistent store or that nothing may be served', async () => {
   let halves = 0
   await fc.assert(
     fc.asyncProperty(plansOf(12), rowsMaxOf, async (plan, rowsMax) => {
@@ -162,7 +164,7 @@ test('a reader between two transactions sees what a store without limit shows, o
           const now = JSON.stringify(limited(snapshot))
           if (snapshot.catchingUpTo !== undefined) {
             halves++
-            assert.equal(now, before, 'what was said of the heads stays, until it is made')
+            assert.equal(now, before, 'the reported heads do not change until the reorg is complete')
             return
           }
           assert.equal(JSON.stringify([snapshot.heads, limited(snapshot)]), shown.get(snapshot.position))
@@ -175,7 +177,7 @@ test('a reader between two transactions sees what a store without limit shows, o
   assert.ok(halves > 0, `${halves} looks at half a switch`)
 })
 
-test('gateways are told not to ask from the first transaction of a switch to before its last, and the head as it was', async () => {
+test('gateways see the replica as unavailable, at its old head, until the last transaction of a split reorg', async () => {
   const feed = new Feed()
   await feed.begin()
   const old = feed.branch(undefined, 'old', 6)
@@ -198,7 +200,7 @@ test('gateways are told not to ask from the first transaction of a switch to bef
   assert.deepEqual(told, ['ready 0', 'catchingUp 0', 'ready 6', 'catchingUp 6', 'ready 8'])
 })
 
-test('with a trie, three blocks replace two in one transaction if each has a sixth of the limit, as on mainnet', async () => {
+test('with a trie, a reorg from two mainnet-sized blocks to three fits in one transaction', async () => {
   const feed = new Feed(worldBuilder())
   await feed.begin()
   const log = { address: address(2), topics: [word(1), word(2), word(3)], data: word(0) }
@@ -219,7 +221,7 @@ test('with a trie, three blocks replace two in one transaction if each has a six
   assert.deepEqual([...seen], [FIRST, FIRST + 2, FIRST + 3])
 })
 
-test('a long branch that one record names is applied in transactions of the limit, and one that fits in one', async () => {
+test('a long branch from one record is split at the row limit, and a short one takes one transaction', async () => {
   const feed = new Feed()
   await feed.begin()
   const frames = feed.branch(undefined, '', 32)
@@ -248,7 +250,7 @@ test('a long branch that one record names is applied in transactions of the limi
 })
 
 for (const kind of ['wrong', 'damaged'] as const)
-  test(`killed after any transaction, a store whose ${kind} frames are fenced becomes the one that never saw them`, async () => {
+  test(`a store killed at any point while fencing ${kind} frames ends up identical to one that never saw them`, async () => {
     const [honest, fenced] = [new Feed(), new Feed()]
     const frames = honest.branch(undefined, 'a', 4)
     const { delta, deltaHash } = honest.block(undefined, 'lie', 11)
@@ -272,7 +274,7 @@ for (const kind of ['wrong', 'damaged'] as const)
       }
   })
 
-test('a burst of blocks that each have a head event never takes the replica out of service', async () => {
+test('a burst of blocks with one head event each never takes the replica out of service', async () => {
   const feed = new Feed()
   await feed.begin()
   for (const frame of feed.branch(undefined, '', 20)) await feed.say('m1', ...partsOf(frame), headAt(frame))
@@ -285,7 +287,7 @@ test('a burst of blocks that each have a head event never takes the replica out 
   assert.deepEqual([...marks], [undefined])
 })
 
-test('heads that come together share a transaction only until they have the rows of a mainnet block', async () => {
+test('consecutive heads share a transaction only up to the row count of a mainnet block', async () => {
   const feed = new Feed()
   await feed.begin()
   // A slot counts as two rows, so two of these blocks reach the limit.

@@ -7,7 +7,7 @@ import { PendingSwitch } from './pending-switch.ts'
 let made = 0
 const block = (number: number): BlockRef => ({ number, hash: `0x${made++}` as BlockHash })
 
-test('any decisions in a row are one switch with the same end, which applies nothing that it does not end with', () => {
+test('PendingHeadChange merges any sequence of head moves into one with the same result and no superfluous block', () => {
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(4), fc.nat(4), fc.boolean()), { maxLength: 12 }), (moves) => {
       const start = Array.from({ length: 6 }, (_, i) => block(i))
@@ -17,7 +17,7 @@ test('any decisions in a row are one switch with the same end, which applies not
         const kept = chain.slice(0, Math.max(1, chain.length - back))
         const undo = chain.slice(kept.length).toReversed()
         const fresh = Array.from({ length: up }, (_, i) => block(kept.length + i))
-        // Now and then back to where it began.
+        // Sometimes move back to the starting chain.
         const isOnStart = kept.every((each, i) => each === start[i])
         const apply = returns && isOnStart ? start.slice(kept.length) : fresh
         pending.move(undo, apply)

@@ -1,6 +1,7 @@
 /**
- * Combines all decisions that are not in the store yet into one switch from the store's head. A block that a
- * later decision undoes before it was ever applied is neither applied nor undone.
+ * Plans a reorg or a plain extension of the chain: merges all uncommitted fork-choice decisions into one list
+ * of blocks to undo and one to apply, starting from the store's head. A block that a later decision undoes
+ * before it was committed is neither applied nor undone.
  */
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -11,12 +12,12 @@ export class PendingSwitch {
   readonly undo: BlockRef[] = []
   /** Oldest first. */
   readonly apply: BlockRef[] = []
-  /** Frames beside the chain that can go once the switch is made. */
+  /** Side-chain frames that can be deleted once the head change is committed. */
   readonly dropped = new Set<BlockHash>()
-  /** The store's blocks from this number on have void frames. */
+  /** The store's blocks from this number on have frames that a fence has voided. */
   #voidFrom: number | undefined
 
-  /** Restores the switch that was unfinished when the replica stopped. */
+  /** Restores the head change that was unfinished when the replica stopped. */
   static of(plan: Blocks): PendingSwitch {
     const pending = new PendingSwitch()
     pending.undo.push(...plan.undo)
@@ -26,13 +27,14 @@ export class PendingSwitch {
     return pending
   }
 
+  /** Merges one head move into the pending change. */
   move(undo: readonly BlockRef[], apply: readonly BlockRef[], voidFrom?: number): void {
     if (voidFrom !== undefined) this.#void(voidFrom)
     for (const block of undo) {
       const last = this.apply.at(-1)
       if (last === undefined) this.undo.push(block)
       else {
-        assert(sameBlock(last, block), 'what is undone is the head')
+        assert(sameBlock(last, block), 'only the head can be undone')
         this.apply.pop()
       }
     }
@@ -43,7 +45,9 @@ export class PendingSwitch {
       else this.apply.push(block)
     }
   }
-  /** A fence makes all frames beside the chain void, also those that the store has not undone yet. */
+  /**
+   * Records a fence. It voids all non-canonical frames, including those that the store has not undone yet.
+   */
   fenced(): void {
     const lowest = this.undo.at(-1)
     if (lowest !== undefined) this.#void(lowest.number)
@@ -58,17 +62,23 @@ export class PendingSwitch {
   isEmpty(): boolean {
     return this.undo.length === 0 && this.apply.length === 0
   }
-  /** As it is now. */
+  /** Returns the current plan. */
   blocks(): Blocks {
     return { undo: this.undo, apply: this.apply, dropped: [...this.dropped], voidFrom: this.#voidFrom }
   }
-  /** Blocks whose frames the switch itself does not need. */
+  /**
+   * Returns the dropped blocks whose frames can be deleted up front, because the head change does not apply
+   * them.
+   */
   goneBefore(): Set<BlockHash> {
     const gone = new Set(this.dropped)
     for (const { hash } of this.apply) gone.delete(hash)
     return gone
   }
-  /** Blocks whose frames have no place beside the chain after the switch. */
+  /**
+   * Returns the blocks whose frames leave the side-chain store after the head change: the applied and the
+   * dropped.
+   */
   gone(): Set<BlockHash> {
     return new Set([...this.apply.map(({ hash }) => hash), ...this.dropped])
   }

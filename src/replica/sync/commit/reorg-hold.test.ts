@@ -4,7 +4,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { ReorgHold } from './reorg-hold.ts'
 
 for (const blockMs of [200, 1_000])
-  test(`without timestamps, a stall and its burst leave the hold at two blocks of ${blockMs} ms`, async () => {
+  test(`without timestamps, ReorgHold stays at two block times of ${blockMs} ms after a stall and a burst`, async () => {
     const clock = createVirtualClock()
     const hold = new ReorgHold(clock, () => undefined)
     let number = 0

@@ -1,13 +1,18 @@
 /**
- * P3's hold. A decided head below the served one is held back until a decided head is as high, for at most
- * two block times. So most reorganisations are one step sideways or up, and the rare step down happens once.
- * The block time is that of the stored headers, which neither a restart nor a burst of blocks changes. Where they do
- * not tell it, it is learned from the applied heads.
+ * Delays a reorg to a shorter branch, to keep the head number from going backwards (P3 in docs/promises.md).
+ * A decided head below the served one is held back until a decided head is at least as high, for at most two
+ * block times. Most reorgs therefore keep or raise the head number, and the rare decrease happens only once.
+ *
+ * The block time comes from the stored headers, so neither a restart nor a burst of blocks affects it. If
+ * their timestamps are unusable, it is measured from the arrival of applied heads.
  */
 import type { Clock } from '#io/clock.ts'
 
 const INTERVALS_KEPT = 16
-/** A burst of blocks after a stall then gives few intervals, which the median passes over. */
+/**
+ * Shortest interval that is sampled. A burst of blocks after a stall then yields few samples, which the
+ * median ignores.
+ */
 const INTERVAL_MS_MIN = 1_000
 const HOLD_BLOCK_TIMES = 2
 const BLOCK_TIME_MS_FIRST = 1_000
@@ -28,7 +33,7 @@ export class ReorgHold {
     this.#stampedBlockMs = stampedBlockMs
   }
 
-  /** A head was applied as it came (not while catching up, where blocks come as fast as they can be read). */
+  /** Records the arrival of a new head. Not for catch-up, where blocks arrive as fast as they can be read. */
   applied(number: number): void {
     const last = this.#last
     const ms = this.#clock.nowMs()
@@ -38,7 +43,9 @@ export class ReorgHold {
     this.#last = { number, ms }
   }
 
-  /** Milliseconds that a switch from `served` to the lower `decided` must still wait; 0 when it need not. */
+  /**
+   * Returns how many milliseconds a reorg from block number `served` down to `decided` must still wait, or 0.
+   */
   waitMs(served: number, decided: number, maxMs: number): number {
     if (decided >= served) {
       this.#sinceMs = undefined
@@ -49,7 +56,7 @@ export class ReorgHold {
     return Math.max(0, this.#sinceMs + holdMs - this.#clock.nowMs())
   }
 
-  /** The switch was made. */
+  /** Ends the hold once the reorg is committed. */
   released(): void {
     this.#sinceMs = undefined
   }

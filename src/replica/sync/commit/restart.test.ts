@@ -31,7 +31,7 @@ const { signal } = new AbortController()
 const NEVER = { blocksAtOnce: 8, blocksMin: Number.POSITIVE_INFINITY }
 const ALWAYS = { blocksAtOnce: 8, blocksMin: 1 }
 
-/** One run of a replica, to the feed's end. */
+/** Runs a replica to the feed's end. */
 async function live(feed: Feed, kv: KeyValue, limits = NEVER): Promise<readonly HeadMove[]> {
   const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
   const store = openStore(kv, { compress: stored })
@@ -58,7 +58,7 @@ async function live(feed: Feed, kv: KeyValue, limits = NEVER): Promise<readonly 
   return moves
 }
 
-test('a store begins again where the feed goes on after a gap, and has nothing from before', async () => {
+test('a store is reset at the block after a feed gap and keeps nothing from before it', async () => {
   const { feed, last } = await feedWithGap()
   const kv = memoryKeyValue()
   const moves = await live(feed, kv)
@@ -77,7 +77,7 @@ test('a store begins again where the feed goes on after a gap, and has nothing f
   )
 })
 
-test('killed between any two transactions, a replica goes on with the old store or the new one', async () => {
+test('a replica killed between any two transactions of a reset resumes with the old store or the new one', async () => {
   const { feed } = await feedWithGap()
   for (const limits of [NEVER, ALWAYS]) {
     const whole = memoryKeyValue()
@@ -98,7 +98,7 @@ test('killed between any two transactions, a replica goes on with the old store 
   }
 })
 
-test('a store that is far behind takes no block from before the gap', async () => {
+test('a store that is far behind applies no block from before the gap', async () => {
   const { feed } = await feedWithGap()
   const moves = await live(feed, memoryKeyValue(), ALWAYS)
   assert.deepEqual(
@@ -107,7 +107,7 @@ test('a store that is far behind takes no block from before the gap', async () =
   )
 })
 
-test('a catch-up that meets a full disk at a gap can be tried again', async () => {
+test('catch-up can be retried after the disk fills up at a gap', async () => {
   const { feed } = await feedWithGap()
   for (const failing of [1, 2]) {
     const kv = memoryKeyValue()

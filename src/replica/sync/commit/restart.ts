@@ -1,7 +1,9 @@
 /**
- * Restarts the store when the feed continues at a newer base. Keys may have changed in the gap, so all state
- * is stale. The first transaction has the new base, the feed position and the machine's state there. A
- * replica that is killed later finishes the rest at its next start.
+ * Resets the store when the feed skips to a newer start block (a `rebase` record). Any key may have changed
+ * in the gap, so all state is stale.
+ *
+ * The first transaction writes the new start block, the feed position and the fork-choice state at that
+ * position. A replica that is killed after it finishes the reset at its next start.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
@@ -15,31 +17,31 @@ import type { Board } from '#store/progress/shared-status.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { Store } from '#store/store.ts'
 
-/** All that the store needs to know of a rebase. */
+/** Everything that the store needs from a `rebase` record. */
 export interface Restart {
   readonly rebase: Rebase
   readonly position: number
   readonly marks: { readonly safe: BlockRef; readonly finalized: BlockRef }
-  /** What is stored of the feed. */
+  /** The encoded feed progress to store. */
   readonly progress: Uint8Array
 }
 
-/** @param record the rebase, which is the last record that the machine has taken */
+/** Captures the reset for a `rebase` record, which must be the last record that `machine` has processed. */
 export function restartAfter({ position, bytes }: LogRecord, rebase: Rebase, machine: FeedMachine): Restart {
   const heads = machine.heads()
-  assert(heads !== undefined, 'a feed has heads from its generation on')
+  assert(heads !== undefined, 'a feed has heads after its generation record')
   const state = { decidedAt: position, lastDigest: keccak256(bytes), machine: machine.encode() }
   return { rebase, position, marks: heads, progress: encodeFeedProgress(state) }
 }
 
-/** May be repeated if it fails. */
+/** Resets the store to the new start block. Safe to retry after a failure. */
 export function restartStore(
   { store, board, log }: { readonly store: Store; readonly board: Board; readonly log: Logger },
   { rebase, position, marks: { safe, finalized }, progress }: Restart,
 ): void {
   const { after, base, baseHeader, living } = rebase
-  log.warn('the feed goes on at a newer block after a gap: this store begins again there', {
-    ...{ feedEnded: describeBlock(after), goesOn: describeBlock(base), position },
+  log.warn('feed skips to a newer block after a gap: resetting the store to that block', {
+    ...{ feedEnded: describeBlock(after), resumesAt: describeBlock(base), position },
   })
   const snapshot = store.snapshot()
   const { sequence } = snapshot

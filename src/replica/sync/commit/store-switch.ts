@@ -1,10 +1,12 @@
 /**
- * Undoes and applies blocks within a transaction, as many as it can take. A block is never split: a block
- * over the row limit gets its own transaction. The largest block that 60 million gas allow changes some
- * 16,000 slots (31,000 rows of state and history, in random places) or writes 160,000 logs (side by side).
- * The first case touches at most three pages per slot, or about eight with a trie, and the second a few
- * thousand in all. A durable store keeps 131,071 dirty pages in memory, and LMDB writes further ones early.
- * test/e2e/store/large-switch.e2e.test.ts commits one of 45,000 rows.
+ * Carries out a reorg or a plain extension of the chain: undoes and applies as many blocks as fit in one
+ * store transaction. A block is never split, so a block over the row limit gets a transaction of its own.
+ *
+ * The largest block that 60 million gas allows changes about 16,000 slots (31,000 rows of state and history,
+ * at random keys) or writes 160,000 logs (at adjacent keys). The first case touches at most three pages per
+ * slot, or about eight with a trie; the second, a few thousand pages in total. A durable store keeps 131,071
+ * dirty pages in memory, and LMDB spills further ones to disk. test/e2e/store/large-switch.e2e.test.ts
+ * commits a block of 45,000 rows.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame, Level } from '#chain/block/frame.ts'
@@ -21,22 +23,22 @@ export type Blocks = Pick<SwitchPlan, 'undo' | 'apply' | 'dropped' | 'voidFrom'>
 export interface SwitchParts {
   readonly compress: Compress
   readonly isProven: (level: Level) => boolean
-  /** The frame of a block to apply. */
+  /** Returns the frame of a block to apply. */
   readonly frameOf: (block: BlockRef, writer: StoreWriter) => Frame
 }
 
 export interface Switched {
-  /** The switch is made; otherwise the transaction is full. */
+  /** True if the head change is complete, false if the transaction is full. */
   readonly isDone: boolean
-  /** The verified block at the writer's head. */
+  /** The highest verified block on the writer's chain. */
   readonly verified: BlockRef
   /** The plan that the next transaction continues with. */
   readonly plan: Blocks
 }
 
 /**
- * Continues with a switch from the writer's head: at least one step, and then until about `rowsMax` rows are
- * written.
+ * Advances a head change from the writer's head: undoes or applies at least one block, and continues until
+ * about `rowsMax` rows are written.
  */
 export function switchBlocks(
   writer: StoreWriter,

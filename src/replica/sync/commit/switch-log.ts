@@ -1,4 +1,4 @@
-/** Logs a finished switch and updates the metrics. */
+/** Reports a committed head change: updates the head metrics, and logs it if it was a reorg. */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Heads } from '#store/identity.ts'
@@ -9,7 +9,7 @@ export interface MadeSwitch {
   readonly heads: Heads
   readonly undone: number
   readonly applied: number
-  /** The head was held back until now. */
+  /** Whether the reorg hold delayed this head until now. */
   readonly wasHeld: boolean
 }
 
@@ -23,8 +23,8 @@ export function tellSwitch(
   metrics.finalized.set(heads.finalized.number)
   metrics.verified.set(heads.verified.number)
   const way = { from: describeBlock(from), to: describeBlock(heads.head) }
-  if (undone > 0) log.info('reorganisation', { ...way, undone, applied })
+  if (undone > 0) log.info('chain reorg', { ...way, undone, applied })
   if (!wasHeld) return
   metrics.headRollbacks.add(1)
-  log.warn('the head was held back, and no branch grew as high within two block times: it steps down', way)
+  log.warn('head moved to a lower block: no branch regained the previous height within two block times', way)
 }

@@ -45,7 +45,7 @@ function replica(json = configOf('prague', 1)) {
   return { hear, board, now: first.block.header.timestamp, config: storedConfig(given, () => store, board) }
 }
 
-test('a fork that is ahead follows the word of masters: scheduled, moved, cancelled', () => {
+test("an upcoming fork follows the masters' announcements as it is scheduled, moved and cancelled", () => {
   const { hear, config } = replica()
   const forks = () => [LATER, LATER + 1].map((time) => config.rulesAt(9, time).fork)
   hear('m1', { key: 'osakaTime', at: LATER })
@@ -57,7 +57,7 @@ test('a fork that is ahead follows the word of masters: scheduled, moved, cancel
   assert.deepEqual(forks(), ['prague', 'prague'])
 })
 
-test('a passed fork stays when no master tells it any more', () => {
+test('an activated fork is kept when no master announces it any more', () => {
   const { hear, config, now } = replica()
   hear('m1', { key: 'bpoTime', at: now, blob: blobs(15) })
   hear('m1', { key: 'bpoTime', at: LATER, blob: blobs(21) })
@@ -67,7 +67,7 @@ test('a passed fork stays when no master tells it any more', () => {
   )
 })
 
-test('an upgraded master names the fork that an older one cannot, and their beats write nothing further', () => {
+test('an upgraded master names a fork that an older one cannot, and further heartbeats write nothing', () => {
   const { hear, board } = replica()
   assert.deepEqual(hear('old', { key: 'unnamedTime', at: LATER }), ['fork/ahead'])
   for (let i = 0; i < 3; i++) {
@@ -77,26 +77,26 @@ test('an upgraded master names the fork that an older one cannot, and their beat
   assert.equal(board.forksRevision(), 2)
 })
 
-test('the word of a master that is gone expires', () => {
+test('the forks of a master that is down expire', () => {
   const { hear } = replica()
   assert.deepEqual(hear('m1', { key: 'moonTime', at: LATER, isRefused: true }), ['fork/stopped'])
   for (let i = 0; i < MISSED_BEATS_MAX; i++) hear('m2')
   assert.deepEqual(hear('m2'), [])
 })
 
-test('a fork without the values that it needs is unknown', () => {
+test('a fork without its required parameters is unknown', () => {
   const { hear, config, now } = replica()
   assert.deepEqual(hear('m1', { key: 'bpo1Time', at: now }), ['fork/passed'])
   assert.throws(() => config.rulesAt(1, now), { code: 'chain/unknown-fork' })
 })
 
-test('a cancelled fork does not stay because one client has passed it alone', () => {
+test('a cancelled fork is not kept just because one client activated it on its own chain', () => {
   const { hear, now } = replica()
   assert.deepEqual(hear('astray', { key: 'unnamedTime', at: now, isRefused: true }), ['fork/passed'])
   assert.deepEqual(hear('astray'), [])
 })
 
-test('an address that bor schedules by number travels like a fork', () => {
+test('an address that bor schedules by block number is propagated like a fork', () => {
   const [first, second] = ['11', '22'].map((byte) => `0x${byte.repeat(20)}`)
   const { hear, config } = replica(borConfig(137, { burntContract: { 0: first } }))
   const upgraded = borConfig(137, { burntContract: { 0: first, 50: second } })

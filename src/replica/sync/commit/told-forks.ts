@@ -1,8 +1,10 @@
 /**
- * Keeps the forks that masters announce in their beats. So a replica has the rules of a fork that was
- * scheduled after its feed began. A fork counts while a live master announces it. It stays for good once that
- * master's client has passed it on the cluster's chain. A client that missed a fork's cancellation is on
- * another chain by then.
+ * Tracks the hard forks that masters announce in their heartbeats, so that a replica has the rules of a fork
+ * that was scheduled after its feed started.
+ *
+ * A fork counts while a live master announces it. It becomes permanent once that master's execution client
+ * has activated it on the cluster's chain. A client that missed a fork's cancellation is on another chain by
+ * then.
  */
 import { configText, describeFork } from '#chain/fork/later-forks.ts'
 import { type ChainConfig, hasReached, type ScheduledFork } from '#chain/fork/rules.ts'
@@ -14,7 +16,7 @@ import { storedConfig } from '#store/stored-config.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Beat } from '#feed/records/records.ts'
 
-/** A master that has missed this many beats of the others is gone. */
+/** A master counts as down once the others have sent more than this many heartbeats since its last one. */
 export const MISSED_BEATS_MAX = 600
 const FORKS_MAX = 1_024
 
@@ -22,9 +24,9 @@ export type ComingBlocks = ReadonlyMap<BlockHash, { readonly number: number; rea
 
 export interface ToldForks {
   /**
-   * Takes a beat.
-   * @param commit returns false if nothing can be written now; the next beat tries again
-   * @param coming blocks of the cluster's chain that are not in the store yet
+   * Updates the schedule from a heartbeat of the master `by`.
+   * @param commit returns false if nothing can be written now; the next heartbeat tries again
+   * @param incoming canonical blocks that are not in the store yet
    */
   hear(
     by: string,
@@ -32,11 +34,14 @@ export interface ToldForks {
     commit: (change: (writer: StoreWriter) => void) => boolean,
     coming?: ComingBlocks,
   ): void
-  /** Sets the conditions for the store's head. */
+  /** Sets the `fork/*` conditions for the store's head. */
   tell(): void
 }
 
-/** @param given the config of the genesis file */
+/**
+ * Creates the tracker from the forks in the store.
+ * @param genesisConfig the chain config from the genesis file
+ */
 export function createToldForks(
   given: ChainConfig | undefined,
   {

@@ -1,4 +1,4 @@
-/** The moves of the head that answer threads have not been told yet. */
+/** Queues head moves (the blocks removed and added) until the RPC threads are notified of them. */
 import { type HeadMove, MOVE_BLOCKS_MAX, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'
 
@@ -6,7 +6,7 @@ export class UntoldMoves {
   #moves: HeadMove[] = []
 
   keep(position: number, { join, undo, apply }: Extract<FeedEffect, { kind: 'headMoved' }>): void {
-    // A block that only gets a new frame stays on the chain, and its header fixes its logs.
+    // A block whose frame is merely replaced stays canonical, and its header commits to the same logs.
     const same = apply.filter(({ hash }, i) => hash === undo.at(-1 - i)?.hash)
     const [removed, added] = [undo.slice(0, undo.length - same.length), apply.slice(same.length)]
     const count = removed.length + added.length

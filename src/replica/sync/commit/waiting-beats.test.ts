@@ -1,4 +1,7 @@
-/** The forks of a replica that catches up, at each moment at which it may answer or be killed. */
+/**
+ * Checks the fork schedule of a replica during catch-up, at every point where it may serve a request or be
+ * killed.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/core.ts'
@@ -74,10 +77,10 @@ async function forksAtHeads(feed: Feed): Promise<ReadonlyMap<number, string>> {
 }
 
 for (const [what, toldUntil] of [
-  ['that masters still tell', FAR],
-  ['that masters told only until it was passed', 20],
+  ['that masters still announce', FAR],
+  ['that masters announced only until it activated', 20],
 ] as const)
-  test(`the last block of a batch has the rules of a fork ${what}`, async () => {
+  test(`the last block of a catch-up batch has the rules of a fork ${what}`, async () => {
     const feed = new Feed()
     await feed.begin()
     const frames = feed.branch(undefined, '', FAR)
@@ -90,7 +93,7 @@ for (const [what, toldUntil] of [
     assert.deepEqual([seen.has(FAR - 5), seen.get(FAR - 4), seen.get(FAR)], [false, 'osaka', 'osaka'])
   })
 
-test('the block of a rebase has the rules of a fork that was told before the gap', async () => {
+test('the start block after a gap has the rules of a fork announced before the gap', async () => {
   const { feed, last } = await feedWithGap((first) =>
     Array(FAR).fill(beatWith(first, { key: 'osakaTime', at: 1 })),
   )

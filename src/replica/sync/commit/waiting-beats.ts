@@ -1,21 +1,25 @@
 /**
- * Brings the beats of a catch-up to the told forks. A beat shows that a fork is passed only if its head is known
- * to be on the chain. So beats wait until the blocks before them are taken.
+ * Buffers heartbeats during catch-up before they update the fork schedule. A heartbeat proves that a fork has
+ * activated only if its head is known to be canonical, so it waits until the preceding blocks are in the
+ * batch.
  *
- * A change of the forks is a commit of its own, before the head moves. A reader that sees the new head
- * therefore has its rules, also after a kill.
+ * A change to the schedule is committed separately, before the head moves. A reader that sees the new head
+ * therefore has its rules, even after a kill.
  */
 import type { Beat } from '#feed/records/records.ts'
 import type { Board } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import type { ComingBlocks, ToldForks } from './told-forks.ts'
 
-/** Beats go on while a chain stands still. More than these do not wait for a block. */
+/**
+ * Heartbeats continue while a chain is stalled, so the buffer is flushed at this size without waiting for a
+ * block.
+ */
 const BEATS_MAX = 4_096
 
 export interface WaitingBeats {
   add(by: string, beat: Beat): void
-  /** Commits what the waiting beats say about forks. */
+  /** Commits the fork schedules of the buffered heartbeats. */
   hear(): void
 }
 

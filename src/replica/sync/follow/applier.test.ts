@@ -40,7 +40,7 @@ const options: ApplierOptions = {
   prove: 'receipts',
 }
 
-/** One run of a replica over a store. */
+/** Starts a replica's applier on a store. */
 async function replica(feed: Feed, kv = memoryKeyValue(), more: Partial<ApplierOptions> = {}) {
   const store = openStore(kv, { compress: stored })
   const { genesis } = feed.chain
@@ -60,7 +60,7 @@ async function replica(feed: Feed, kv = memoryKeyValue(), more: Partial<ApplierO
   const applier = new Applier({ ...options, ...more }, { ...collaborators, metrics }, standing)
   return {
     ...{ kv, store, applier, board, clock, meter, told, moves },
-    /** Takes up to `count` records as one batch. */
+    /** Applies up to `count` records as one batch. */
     async take(count = Number.POSITIVE_INFINITY): Promise<void> {
       const batch = await feed.log.read(applier.position(), { maxBytes: 1e9 })
       applier.take(batch.slice(0, count))
@@ -79,7 +79,7 @@ function see<T>(store: Store, look: (snapshot: Snapshot) => T): T {
 }
 const refAt = (frame: Frame | undefined) => refOf((frame as Frame).block.header)
 
-test('killed at any record and started again, a store becomes row by row the one that was never stopped', async () => {
+test('a store that is killed and restarted at any record ends up identical to one that never stopped', async () => {
   await fc.assert(
     fc.asyncProperty(plansOf(9), async (plan) => {
       const feed = new Feed()
@@ -91,31 +91,31 @@ test('killed at any record and started again, a store becomes row by row the one
       for (let cut = 1; cut < next; cut++) {
         const first = await replica(feed)
         while (first.applier.position() < cut) await first.take(1)
-        const second = await replica(feed, first.kv) // from what is stored: what a kill leaves
+        const second = await replica(feed, first.kv) // starts from the stored data only, as after a kill
         while (second.applier.position() < next) await second.take(1)
         assert.deepEqual(allRows(first.kv), expected, `killed before record ${cut}`)
       }
-      // Copies of removed blocks go with time alone.
+      // Frames of removed blocks expire only with time.
       for (const _ of plan) whole.store.commit((writer) => dropRemoved(writer, Number.MAX_SAFE_INTEGER))
       assert.equal(
         valuesBeside(whole.kv),
         await countBeside(feed, whole.store),
-        'nothing is left beside the chain',
+        'the side-chain store is empty',
       )
     }),
     { numRuns: 5 },
   )
 })
-/** Values in the table of what stands beside the chain: their first parts. */
+/** Counts the values in the side-chain table, by their first parts. */
 function valuesBeside(kv: KeyValue): number {
   return dumpTables(kv).side.filter((row) => row.split(' ')[0]?.endsWith('0000')).length
 }
-/** What the stored feed machine counts on. */
+/** Counts the side-chain values that the stored fork-choice state expects. */
 async function countBeside(feed: Feed, store: Store): Promise<number> {
   const { machine } = await startingPointOf(store, feed.chain.genesis, feed.log, new AbortController().signal)
   return machine.side().length + [...machine.unfinished().values()].reduce((sum, parts) => sum + parts, 0)
 }
-test('in one batch or record by record, the store has the same heads', async () => {
+test('the store has the same heads whether records are applied in one batch or one by one', async () => {
   await fc.assert(
     fc.asyncProperty(plansOf(9), async (plan) => {
       const feed = new Feed()
@@ -132,7 +132,7 @@ test('in one batch or record by record, the store has the same heads', async () 
   )
 })
 
-test('gateways are told the heads that one commit passes, the same as by a replica that commits each', async () => {
+test('gateways are notified of every head in a commit, as if each had been committed separately', async () => {
   let passed = 0
   await fc.assert(
     fc.asyncProperty(plansOf(9), async (plan) => {
@@ -149,7 +149,7 @@ test('gateways are told the heads that one commit passes, the same as by a repli
   assert.ok(passed > 0)
 })
 
-test('gateways are told which blocks went and came with each head, also where one commit makes many moves', async () => {
+test('gateways are notified of the blocks removed and added by each head move, even within one commit', async () => {
   let undone = 0
   await fc.assert(
     fc.asyncProperty(plansOf(9), async (plan) => {
@@ -181,7 +181,7 @@ test('gateways are told which blocks went and came with each head, also where on
   assert.ok(undone > 0)
 })
 
-test('a move of too many blocks is told without them', async () => {
+test('a head move of too many blocks is reported without its blocks', async () => {
   const feed = new Feed()
   await feed.begin()
   const blocks = feed.branch(undefined, '', MOVE_BLOCKS_MAX + 2)
@@ -197,7 +197,7 @@ test('a move of too many blocks is told without them', async () => {
   )
 })
 
-test('a reorganisation is one commit: a reader sees the old head or the new one', async () => {
+test('a reorg is one commit: a reader sees the old head or the new one', async () => {
   const feed = new Feed()
   await feed.begin()
   const old = feed.branch(undefined, '', 3)
@@ -217,14 +217,14 @@ test('a reorganisation is one commit: a reader sees the old head or the new one'
   const [first] = old
   assert.ok(
     look((snapshot) => snapshot.side(bytesOf(first as Frame))) !== undefined,
-    'what was undone stands beside',
+    'undone blocks are in the side-chain store',
   )
 })
 function bytesOf({ block }: Frame): Uint8Array {
   return Uint8Array.from(Buffer.from(block.header.hash.slice(2), 'hex'))
 }
 
-test('a shorter branch is held back until it is as high', async () => {
+test('a shorter branch is held back until it reaches the old height', async () => {
   const feed = new Feed()
   await feed.begin()
   const long = feed.branch(undefined, '', 4)
@@ -237,7 +237,7 @@ test('a shorter branch is held back until it is as high', async () => {
   assert.deepEqual(head(), refAt(long[3]), 'the lower head is not shown')
   assert.ok(board.applied() < applier.position(), 'what is held back is not applied')
   assert.ok((applier.heldForMs() ?? 0) > 0)
-  assert.equal(told.length, 1, 'no gateway is told of it')
+  assert.equal(told.length, 1, 'no gateway is notified of it')
   assert.equal(moves.length, 1)
   await feed.say('m1', ...short.slice(1).flatMap((frame) => partsOf(frame)), headAt(short[3] as Frame))
   await take()
@@ -266,7 +266,7 @@ test('a branch that stays shorter is applied once, after two block times', async
   assert.equal(board.announcedNumber(), 1, 'a request for block 2 does not wait for it')
 })
 
-test('a master that follows to a lower head later takes back what its beats announced meanwhile', async () => {
+test('a master that follows a lower head late retracts what its heartbeats announced in the meantime', async () => {
   const feed = new Feed()
   await feed.begin()
   const long = feed.branch(undefined, '', 4)
@@ -283,7 +283,7 @@ test('a master that follows to a lower head later takes back what its beats anno
   assert.equal(board.announcedNumber(), 1)
 })
 
-test('when the frame of a lower head comes after its event, the announced number falls with the head', async () => {
+test("the announced number falls with the head when a lower head's frame arrives after its head event", async () => {
   const feed = new Feed()
   await feed.begin()
   const long = feed.branch(undefined, '', 4)
@@ -297,7 +297,7 @@ test('when the frame of a lower head comes after its event, the announced number
   assert.equal(board.announcedNumber(), 1)
 })
 
-test('a master that alone loses blocks takes back none that the cluster has', async () => {
+test('one master losing blocks does not retract blocks that the cluster has', async () => {
   const feed = new Feed()
   await feed.begin()
   const chain = feed.branch(undefined, '', 4)
@@ -328,7 +328,7 @@ test('neither a burst of blocks nor a restart shortens the hold of a lower head'
   }
 })
 
-test('a lower head of a client for development is held back too, but for a shorter time', async () => {
+test('a lower head from a dev node is held back too, but for a shorter time', async () => {
   const feed = new Feed()
   await feed.begin(1, true)
   const chain = feed.branch(undefined, '', 4)
@@ -344,7 +344,7 @@ test('a lower head of a client for development is held back too, but for a short
   assert.deepEqual(head(), refAt(short))
 })
 
-test('a frame that fails its checks stops the applier at its parent, also after a restart', async () => {
+test('a frame that fails verification halts the applier at its parent, even after a restart', async () => {
   const feed = new Feed()
   await feed.begin()
   const [a, b, c] = feed.branch(undefined, '', 3) as [Frame, Frame, Frame]
@@ -357,12 +357,12 @@ test('a frame that fails its checks stops the applier at its parent, also after 
     assert.deepEqual(life.head(), refAt(a))
     assert.match(
       life.applier.halted() ?? '',
-      new RegExp(`block 2 ${refAt(b).hash} failed its checks: .*digest`),
+      new RegExp(`block 2 ${refAt(b).hash} failed verification: .*digest`),
     )
   }
 })
 
-test('a halt ends when its bad frame is reorganised away, and begins again when the head returns', async () => {
+test('a halt ends when the bad frame is reorged out, and resumes when the head returns to it', async () => {
   const feed = new Feed()
   await feed.begin()
   const [bad, child, grandchild] = feed.branch(undefined, 'bad', 3) as [Frame, Frame, Frame]
@@ -379,7 +379,7 @@ test('a halt ends when its bad frame is reorganised away, and begins again when 
   assert.match(restarted.applier.halted() ?? '', /^block 1 /)
 })
 
-test('strict verification recomputes the roots of the header, which digests cannot vouch for', async () => {
+test("strict verification recomputes the header's roots, which digests do not prove", async () => {
   const feed = new Feed()
   await feed.begin()
   const [a] = feed.branch(undefined, '', 1) as [Frame] // its header's roots are zeros
@@ -390,7 +390,7 @@ test('strict verification recomputes the roots of the header, which digests cann
   assert.match(strict.applier.halted() ?? '', /transactionsRoot is 0x/)
 })
 
-test('a bad frame on a branch that nobody follows stops nothing', async () => {
+test('a bad frame on a non-canonical branch does not halt the applier', async () => {
   const feed = new Feed()
   await feed.begin()
   const [a, b] = feed.branch(undefined, '', 2) as [Frame, Frame]
@@ -402,7 +402,7 @@ test('a bad frame on a branch that nobody follows stops nothing', async () => {
   assert.equal(applier.halted(), undefined)
 })
 
-test('verified is the highest block with every block up to it proven, and goes back with a reorganisation', async () => {
+test('the verified head is the highest block whose ancestors are all proven, and falls back in a reorg', async () => {
   const feed = new Feed()
   await feed.begin()
   const a = feed.block(undefined, '', 1, 'root')
@@ -425,7 +425,7 @@ test('verified is the highest block with every block up to it proven, and goes b
   assert.deepEqual(verified(), refOf(feed.chain.genesis.header))
 })
 
-test('a commit that fails changes nothing and can be made again', async () => {
+test('a failed commit changes nothing and can be retried', async () => {
   const feed = new Feed()
   await feed.begin()
   const old = feed.branch(undefined, '', 3)
@@ -454,7 +454,7 @@ test('a commit that fails changes nothing and can be made again', async () => {
   assert.deepEqual(head(), refAt(other[3]))
 })
 
-test('records that decide nothing are not written, until there are many', async () => {
+test('records without a decision are not committed until many have accumulated', async () => {
   const feed = new Feed()
   await feed.begin()
   const base = refOf(feed.chain.genesis.header)
@@ -474,7 +474,7 @@ test('records that decide nothing are not written, until there are many', async 
   )
 })
 
-test('state is kept for the horizon and for everything that is not final', async () => {
+test('state is kept for the history window and for all unfinalized blocks', async () => {
   const feed = new Feed()
   await feed.begin()
   const chain = feed.branch(undefined, '', 300)
@@ -494,11 +494,11 @@ test('state is kept for the horizon and for everything that is not final', async
   assert.equal(
     look(({ sequence }) => sequence),
     before,
-    'nothing to tidy is no commit',
+    'compaction without work commits nothing',
   )
 })
 
-test('the position that decided the head is stored with it', async () => {
+test('the feed position that decided the head is stored with it', async () => {
   const feed = new Feed()
   await feed.begin()
   const [a] = feed.branch(undefined, '', 1) as [Frame]
@@ -508,7 +508,7 @@ test('the position that decided the head is stored with it', async () => {
   assert.equal(decodeFeedProgress(look((snapshot) => snapshot.machine()) as Uint8Array).decidedAt, 2)
 })
 
-test('a feed of another genesis, a feed that was replaced or is cut short, are refused by name', async () => {
+test('a feed with another genesis, a replaced feed and a truncated feed are each rejected with a specific Fault', async () => {
   const feed = new Feed()
   await tell(feed, [{ depth: 0, parts: 1, sibling: 'none' }])
   const { signal } = new AbortController()
@@ -540,7 +540,7 @@ test('a feed of another genesis, a feed that was replaced or is cut short, are r
   await assert.rejects(open(feed.log), { code: 'feed/too-old' })
 })
 
-test('a block that two clients confirm is verified as agreed, and one that they do not cannot be read by its hash', async () => {
+test('a block that two clients confirm is verified as agreed, and an unconfirmed one cannot be read by hash', async () => {
   const feed = new Feed()
   await feed.begin(2)
   const [first, sibling] = [feed.block(undefined, 'a', 1), feed.block(undefined, 'b', 2)]
@@ -565,10 +565,10 @@ test('a block that two clients confirm is verified as agreed, and one that they 
   }
 })
 
-test('an index that is far behind tells how long a block takes', async () => {
+test('a log index that is far behind reports its time per block', async () => {
   const feed = new Feed()
   await feed.begin()
-  // With its own row, each block has 500 rows in the index: 20 blocks a step.
+  // Including its own row, each block has 500 index rows, so a step covers 20 blocks.
   const logs = [
     Array.from({ length: 499 }, (_, i) => ({ address: makeAddress(i), topics: [], data: new Uint8Array(0) })),
   ]
@@ -581,7 +581,7 @@ test('an index that is far behind tells how long a block takes', async () => {
   assert.equal(board.indexUs(), 5_000)
 })
 
-test('a fence at once voids the frames that have left the chain', async () => {
+test('a fence immediately voids frames that are no longer canonical', async () => {
   const feed = new Feed()
   await feed.begin()
   const { take, see: look } = await replica(feed)
@@ -597,7 +597,7 @@ test('a fence at once voids the frames that have left the chain', async () => {
   assert.ok(!isKept())
 })
 
-test('a fence ends the halt at a bad frame, and the good frame of the same block is applied', async () => {
+test('a fence ends the halt at a bad frame, and the valid frame of the same block is applied', async () => {
   const feed = new Feed()
   await feed.begin()
   const { take, head, applier } = await replica(feed)

@@ -1,16 +1,16 @@
 /**
- * Applies the feed to the store, and is the store's only writer. Each record goes through the feed machine.
- * Its decisions are collected and written in one transaction, together with the machine's state and the
- * position. So a kill at any point loses nothing and applies nothing twice, and a reorganisation is one
- * switch.
+ * The applier: applies feed records to the store, as its only writer. Each record passes through fork choice
+ * (docs/fork-choice.md). The decisions are collected and written in one transaction, together with the
+ * fork-choice state and the feed position. A kill at any point therefore loses nothing and applies nothing
+ * twice, and a reorg is atomic.
  *
- * A switch that is too large for one transaction is first written as a plan. It is then made in several
- * transactions, while nothing is served (switch-writer.ts). Records that decide nothing are not written: after
- * a restart they are read again, with the same result. A failed transaction leaves the applier unchanged, and
+ * A head change that is too large for one transaction is first stored as a plan and then carried out in
+ * several, while nothing is served (switch-writer.ts). Records that decide nothing are not written: after a
+ * restart they are read again, with the same result. A failed transaction leaves the applier unchanged and
  * can be retried.
  *
- * The applier never decides anything itself. It stops at a decision whose frame fails its checks. It then
- * keeps reading without writing, as long as a fence or a reorganisation can still remove that frame.
+ * The applier never chooses a head itself. It halts at a decision whose frame fails verification, and then
+ * keeps reading without writing for as long as a fence or a reorg can still remove that frame.
  */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
@@ -42,13 +42,16 @@ import { UntoldMoves } from '#replica/sync/commit/untold-moves.ts'
 import { keptAbove } from '#feed/fork-choice/tree.ts'
 import type { ToldForks } from '#replica/sync/commit/told-forks.ts'
 
-/** Limit of one transaction. */
+/** Maximum number of blocks in one transaction. */
 const BLOCKS_PER_COMMIT_MAX = 64
-/** Limit of the bytes that are read but not written, even if nothing is decided yet. */
+/** Buffered bytes at which a commit is forced, even if nothing has been decided. */
 const UNWRITTEN_BYTES_MAX = 8_000_000
 /** The same limit as a number of records. */
 const UNWRITTEN_RECORDS_MAX = 1_000
-/** After `evm_revert` a user waits for the lower head. But `anvil_reorg` passes through lower heads too. */
+/**
+ * Shorter reorg hold for dev nodes: after `evm_revert` a user waits for the lower head, but `anvil_reorg`
+ * passes through lower heads too.
+ */
 const REWIND_HOLD_MS = 500
 
 export interface ApplierOptions extends SwitchWriterOptions {
@@ -59,12 +62,16 @@ export interface ApplierOptions extends SwitchWriterOptions {
 export interface ApplierParts extends Omit<SwitchWriterParts, 'frames'> {
   readonly forks?: ToldForks | undefined
   /**
-   * Tells the answer threads that something changed, the heads that were decided since the last call, and the
-   * moves that led to them. A move is told once it is in the store.
+   * Notifies the RPC threads of a change, with the heads decided since the last call and the moves that led
+   * to them. A move is reported only once it is committed.
    */
   readonly moved: (decided: readonly HeadContext[], moves: readonly HeadMove[]) => void
 }
 
+/**
+ * Applies feed records to the store, synchronously. Pass records in feed order to `apply` or `buffer`, call
+ * `compact` while idle, and create a new applier once `wasReset` returns true.
+ */
 export class Applier {
   readonly #parts: ApplierParts
   readonly #machine: FeedMachine
@@ -84,10 +91,10 @@ export class Applier {
   #marksMoved = false
   /** Heads for the next `moved`. */
   #decided: HeadContext[] = []
-  /** Moves for the next `moved`. Those to a head that is held back wait with it. */
+  /** Moves for the next `moved`. Moves to a held-back head wait until that head is committed. */
   readonly #moves = new UntoldMoves()
   #halted: { readonly number: number; readonly why: string } | undefined
-  /** The feed has continued at a newer base. */
+  /** Set when the feed has skipped to a newer start block. */
   #restart: Restart | undefined
   #isOver = false
 
@@ -111,11 +118,11 @@ export class Applier {
   position(): number {
     return this.#position
   }
-  /** Why nothing is applied any more, if so. */
+  /** Returns why the applier is halted, or undefined if it is not. */
   halted(): string | undefined {
     return this.#halted?.why
   }
-  /** No fence can replace the bad frame any more, so records are not taken. */
+  /** Returns true if no fence can replace the bad frame any more. Further records are then ignored. */
   isHaltedForGood(): boolean {
     if (this.#halted === undefined) return false
     const { floor, head } = this.#decidedHeads()
@@ -124,22 +131,30 @@ export class Applier {
   dispute(): Dispute | undefined {
     return this.#machine.dispute()
   }
-  /** The store has restarted at a newer base. A new applier continues from the store's current position. */
+  /**
+   * Returns true if the store was reset to a newer start block. A new applier must continue from its
+   * position.
+   */
   isOver(): boolean {
     return this.#isOver
   }
-  /** While a lower head is held back: milliseconds until `flush` should be called, whatever comes from the feed. */
+  /**
+   * While a lower head is held back, returns the milliseconds until `flush` is due even if no record arrives.
+   */
   heldForMs(): number | undefined {
     return this.#hold.isHolding() && !this.#isStopped() ? this.#holdMs() : undefined
   }
 
-  /** Takes records from the log and commits their decisions. A batch that failed halfway resumes there. */
+  /** Processes records and commits their decisions. Retrying a batch that failed resumes where it stopped. */
   take(records: readonly LogRecord[]): void {
     this.gather(records)
     this.flush()
   }
 
-  /** Takes records, but commits only when much has piled up. For callers that know more records wait. */
+  /**
+   * Processes records, but commits only when enough has accumulated. For callers that have more records
+   * ready.
+   */
   gather(records: readonly LogRecord[]): void {
     if (this.#restart === undefined) this.#gather(records)
     if (this.#restart !== undefined) this.#beginAgain(this.#restart)
@@ -149,24 +164,24 @@ export class Applier {
     this.#finishSwitch()
     for (const { position, bytes } of records) {
       if (position < this.#position) continue
-      // While a bad frame is known, each decision is written by itself: the store stops at the last one
-      // before it. A trie finds a bad frame only when it is applied.
+      // While a bad frame is known, commit each decision separately, so that the store stops at the last one
+      // before it. The same holds with a trie, which detects a bad frame only when it is applied.
       const isToProve = !this.#pending.isEmpty() && this.#parts.store.keepsTrie()
       if (isToProve || this.#shelf.hasRefused() || this.#isFull()) this.flush()
       if (this.isHaltedForGood()) return
-      assert(position === this.#position, 'records are taken in order, without gaps')
+      assert(position === this.#position, 'records arrive in order, without gaps')
       this.#step(position, bytes)
       if (this.#restart !== undefined) return
     }
   }
 
-  /** Writes everything that is decided, unless the head must still be held back. */
+  /** Commits all pending decisions, unless the head must still be held back. */
   flush(): void {
     if (this.#isOver) return
     this.#finishSwitch()
     const decided = this.#decided
     this.#decided = []
-    if (this.#isStopped() || this.#isHeld()) return // no gateway is told of a head that is held back
+    if (this.#isStopped() || this.#isHeld()) return // gateways are not notified of a held-back head
     const bad = this.#pending.apply.find(({ hash }) => this.#shelf.whyRefused(hash) !== undefined)
     if (bad !== undefined) return this.#halt(bad)
     const isDecided = !this.#pending.isEmpty() || this.#marksMoved
@@ -178,20 +193,20 @@ export class Applier {
     moved(decided, this.#moves.take())
   }
 
-  /** Milliseconds until `tidy` should be called. */
+  /** Returns the milliseconds until `compact` should be called. */
   tidyInMs(): number {
     return this.#tidying.waitMs()
   }
   /**
-   * One small step of deferred work (compaction.ts). To be called when no record waits. True while there is more
-   * to do.
+   * Runs one small compaction step (compaction.ts). Call it when no record is waiting. Returns true while
+   * there is more to do.
    */
   tidy(): boolean {
-    assert(!this.#writer.hasPlan(), 'nothing is tidied in the middle of a switch')
+    assert(!this.#writer.hasPlan(), 'compaction does not run during a multi-transaction commit')
     return this.#tidying.step((change) => this.#writer.commit(change))
   }
 
-  /** Commits a change that moves no head. False if that cannot be done now. */
+  /** Commits a change that moves no head. Returns false if the store cannot be written now. */
   commitAside(change: (writer: StoreWriter) => void): boolean {
     if (this.#restart !== undefined || this.#writer.hasPlan()) return false
     this.#writer.commit(change)
@@ -213,7 +228,7 @@ export class Applier {
     this.#lastRecord = bytes
   }
 
-  /** Decisions that are not in the store yet become void too. */
+  /** Resets the store. Uncommitted decisions are discarded too. */
   #beginAgain(restart: Restart): void {
     if (this.#isOver) return
     restartStore(this.#parts, restart)
@@ -257,18 +272,21 @@ export class Applier {
         this.#tellAlarm(effect.alarm)
         return
       case 'adopted':
-        assert(false, 'a feed is adopted when its store is made')
+        assert(false, 'a feed is adopted only when its store is created')
     }
   }
 
   #takeFence({ master, from, blocks }: Extract<FeedEffect, { kind: 'fenced' }>): void {
-    this.#parts.log.warn('a master is fenced: frames of other masters replace those from this block on', {
-      master,
-      from,
-    })
+    this.#parts.log.warn(
+      'master was fenced: frames from other masters replace its frames from this block on',
+      {
+        master,
+        from,
+      },
+    )
     this.#shelf.discard(blocks, from)
     this.#pending.fenced()
-    this.#marksMoved = true // so that the void frames leave the store now
+    this.#marksMoved = true // forces a commit, so that the void frames leave the store now
     if (this.#halted && from <= this.#halted.number) this.#halted = undefined
   }
 
@@ -278,7 +296,7 @@ export class Applier {
       this.#shelf.whyRefused(parent) !== undefined || this.#pending.apply.some(({ hash }) => hash === parent)
     )
   }
-  /** The next commit would need a frame that is bad or void. */
+  /** Returns true if the next commit would need a bad or void frame. */
   #isStopped(): boolean {
     const voidFrom = this.#machine.voidFrom() ?? Number.POSITIVE_INFINITY
     return this.#halted !== undefined || (this.#pending.apply.at(-1)?.number ?? 0) >= voidFrom
@@ -295,7 +313,7 @@ export class Applier {
   }
   #decidedHeads(): FeedHeads {
     const heads = this.#machine.heads()
-    assert(heads !== undefined, 'an applier begins after the generation record')
+    assert(heads !== undefined, 'an applier starts after the generation record')
     return heads
   }
   #isFull(): boolean {
@@ -314,15 +332,15 @@ export class Applier {
 
   #halt({ hash, number }: BlockRef): void {
     const why = this.#shelf.whyRefused(hash) ?? ''
-    this.#halted = { number, why: `block ${number} ${hash} failed its checks: ${why}` }
+    this.#halted = { number, why: `block ${number} ${hash} failed verification: ${why}` }
   }
 
-  /** In one transaction; or, if that would be too large, in several. */
+  /** Commits the pending head change in one transaction, or in several if it is too large. */
   #write(): void {
     const read = { position: this.#position, decidedAt: this.#decidedAt, lastRecord: this.#lastRecord }
     const outcome = this.#writer.write(this.#pending, read)
     switch (outcome.kind) {
-      case 'made':
+      case 'committed':
         return this.#written(outcome)
       case 'wrongRoot':
         this.#halted = outcome

@@ -1,6 +1,7 @@
 /**
- * One batch of a catch-up (catch-up.ts). The feed machine and the shelf go through all records, as the
- * applier's do. Blocks go to the store from one settled block to the next, after the forks that beats tell.
+ * Applies one batch of finalized blocks during catch-up (catch-up.ts). Every record still passes through fork
+ * choice and the side-chain store, as in the applier, but state is written in bulk and without history. Fork
+ * schedules from heartbeats are stored before the blocks that need them.
  */
 import type { Part } from '#chain/part.ts'
 import { heldOf } from '#store/rows/held-frame.ts'
@@ -29,7 +30,7 @@ import type { StartingPoint } from './starting-point.ts'
 import type { SettledBlock } from './survey.ts'
 
 export interface TakingParts extends Omit<ApplierParts, 'moved'> {
-  /** Determines how much may be held at once. If undefined, only the fixed limits apply. */
+  /** Available memory, which bounds the batch size. If undefined, only the fixed limits apply. */
   readonly memory?: Pick<Memory, 'read'> | undefined
 }
 
@@ -43,10 +44,13 @@ export class Taking {
   readonly #tellAlarm: ReturnType<typeof createAlarmLog>
   readonly #bulk: BulkApply
   readonly #pending = new PendingSwitch()
-  /** Blocks from beside the chain that the store has now applied. */
+  /** Blocks that this batch has moved from the side-chain store to the canonical chain. */
   readonly #taken = new Map<BlockHash, { readonly number: number; readonly timestamp: number }>()
   readonly #beats: WaitingBeats
-  /** Whole frames of this batch that are not the store's: their names, and the results of checks that were made already. */
+  /**
+   * Complete frames of this batch that are not applied yet: their metadata, and the result if a reader has
+   * checked them.
+   */
   readonly #frames = new Map<
     BlockHash,
     { readonly named: WholeFrame; readonly ready: ReadyFrame | undefined }
@@ -74,13 +78,15 @@ export class Taking {
   }
 
   /**
-   * Applies blocks from one settled block to the next, until block `enough` or until the batch is full.
-   * Returns the number of settled blocks reached. Returns 0 if aborted, if a frame fails its checks, or if
-   * the batch does not match the state root. The head stays then, and the applier reports a bad frame
-   * when it gets there.
+   * Applies blocks from one entry of `finalized` to the next, until block `enough` or until the batch is
+   * full.
+   *
+   * @returns the number of entries reached, or 0 if aborted, if a frame fails verification, or if the batch
+   *   does not match the state root. The head is then unchanged, and the applier reports a bad frame when it
+   *   reaches it.
    */
   async run(records: ReadyRecords, settled: readonly SettledBlock[], enough: number): Promise<number> {
-    assert(records.position() === this.#standing.position, 'a batch begins where the store stands')
+    assert(records.position() === this.#standing.position, "a batch starts at the store's position")
     for (let taken = 0; ; ) {
       const record = records.take() ?? (await records.wait())
       if (record === undefined) return 0
@@ -132,18 +138,21 @@ export class Taking {
         return shelf.discard(effect.blocks, effect.from)
       case 'alarm':
         return this.#tellAlarm(effect.alarm)
-      case 'marksMoved': // read from the machine at the end
+      case 'marksMoved': // read from fork choice at the end
         return
       case 'adopted':
       case 'rebased':
-        assert(false, 'a store is made, or begins again, before blocks are taken')
+        assert(false, 'a store is created or reset before any batch runs')
     }
   }
 
-  /** At a settled block: all that is decided is final. False if a frame fails. */
+  /**
+   * Adds the decided blocks to the batch. Called at a finalized block, so none can be undone. Returns false
+   * if a frame is bad.
+   */
   #take(): boolean {
     const { apply, undo } = this.#pending
-    assert(undo.length === 0, 'below a settled block nothing is undone')
+    assert(undo.length === 0, 'nothing is undone below a finalized block')
     for (const block of apply.splice(0)) {
       const rows = this.#rowsOf(block)
       if (rows === undefined) return this.#giveUp(block)
@@ -161,7 +170,7 @@ export class Taking {
   #rowsOf({ hash }: BlockRef): BlockRows | undefined {
     if (this.#standing.shelf.whyRefused(hash) !== undefined) return undefined
     const frame = this.#frames.get(hash)
-    // From before this batch: it was checked then.
+    // A frame from before this batch was verified when it arrived.
     if (frame === undefined)
       return blockRows(
         heldOf(decodeFrame(this.#bytesOf(hash), this.#parts.compress), this.#holds()),
@@ -195,7 +204,7 @@ export class Taking {
     const snapshot = this.#parts.store.snapshot()
     const bytes = shelf.frame(hash, snapshot)
     snapshot.release()
-    assert(bytes !== undefined, 'every whole frame is kept until it is applied or dropped')
+    assert(bytes !== undefined, 'every complete frame is kept until it is applied or dropped')
     return bytes
   }
 
@@ -203,7 +212,7 @@ export class Taking {
     if (mark(this.#parts) === undefined) return false
     throw new Fault(
       'replica/bad-frame',
-      `block ${describeBlock(block)} fails its checks, and the store is half way past it: remove the store's folder to fill it again`,
+      `block ${describeBlock(block)} failed verification, but an interrupted catch-up has already written past it: delete the store's directory to resync`,
       { number: block.number, hash: block.hash },
     )
   }
@@ -212,7 +221,7 @@ export class Taking {
     const { board, metrics, store } = this.#parts
     const { shelf, machine } = this.#standing
     const heads = machine.heads()
-    assert(heads?.head.hash === this.#bulk.last().hash, 'the store follows the machine')
+    assert(heads?.head.hash === this.#bulk.last().hash, "the store's head matches fork choice")
     this.#checkRest()
     const gone = new Set([...this.#taken.keys(), ...this.#pending.gone()])
     const lastRecord = this.#lastRecord
@@ -234,7 +243,7 @@ export class Taking {
     board.setApplied(position + 1)
   }
 
-  /** Blocks that are beside the chain now may become canonical later. */
+  /** Verifies the remaining frames, because non-canonical blocks may become canonical later. */
   #checkRest(): void {
     for (const [hash, frame] of this.#frames) {
       const ready = this.#ready(hash, frame)
@@ -243,7 +252,7 @@ export class Taking {
   }
 }
 
-/** The block that an interrupted catch-up was heading for. */
+/** Returns the target block number of an interrupted catch-up, if there was one. */
 export function mark({ store }: TakingParts): number | undefined {
   const snapshot = store.snapshot()
   snapshot.release()

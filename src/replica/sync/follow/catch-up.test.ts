@@ -44,7 +44,7 @@ interface Circumstances {
   readonly board?: Board
 }
 
-/** One run of a replica: it catches up, applies the rest record by record, and tidies up. */
+/** Runs a replica: it catches up, applies the rest record by record, and compacts the store. */
 async function live(
   feed: Feed,
   kv: KeyValue,
@@ -94,7 +94,7 @@ const limitsOf = fc.record<CatchUpLimits>({
   blocksMin: fc.constant(1),
 })
 
-test('a store that took blocks many at once is row by row the one that took them one by one', async () => {
+test('a store that caught up in batches is identical to one that applied blocks one by one', async () => {
   await fc.assert(
     fc.asyncProperty(plansOf(30), limitsOf, async (plan, limits) => {
       const feed = new Feed()
@@ -107,7 +107,7 @@ test('a store that took blocks many at once is row by row the one that took them
   )
 })
 
-test('a lower head among blocks taken at once lowers the announced number', async () => {
+test('a lower head within a catch-up batch lowers the announced number', async () => {
   const feed = new Feed()
   await feed.begin()
   const long = feed.branch(undefined, 'long', 20)
@@ -119,7 +119,7 @@ test('a lower head among blocks taken at once lowers the announced number', asyn
   assert.equal(board.announcedNumber(), 12)
 })
 
-test('with threads that read ahead it is the same, also where one dies after any of its messages', async () => {
+test('catch-up with read-ahead threads gives the same store, even if one dies after any message', async () => {
   const readers = fc.record({
     messagesMax: fc.oneof(fc.constant(Number.POSITIVE_INFINITY), fc.nat(20)),
     aheadBytesMax: fc.constantFrom(1, 10_000),
@@ -141,7 +141,7 @@ test('with threads that read ahead it is the same, also where one dies after any
   )
 })
 
-test('killed after any transaction, and begun again when the feed has grown, it becomes the same store', async () => {
+test('catch-up that is killed after any transaction and resumed on a longer feed gives the same store', async () => {
   await fc.assert(
     fc.asyncProperty(
       plansOf(20),
@@ -171,7 +171,7 @@ test('killed after any transaction, and begun again when the feed has grown, it 
   )
 })
 
-test('while the state is between two blocks a snapshot says so, and what is above the head is not seen', async () => {
+test('during a batch, a snapshot reports the catch-up target and hides everything above the head', async () => {
   const feed = new Feed()
   await feed.begin()
   const frames = feed.branch(undefined, '', 12)
@@ -201,7 +201,7 @@ test('while the state is between two blocks a snapshot says so, and what is abov
   assert.ok(writes > 2, `${writes} transactions with the mark`)
 })
 
-test('a batch is full when it holds as many bytes as it may, and a block’s rows are its own', () => {
+test('a batch is full at its byte limit, and takes ownership of the rows added to it', () => {
   const feed = new Feed()
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(feed.chain.identity, feed.chain.genesis)
@@ -218,7 +218,7 @@ test('a batch is full when it holds as many bytes as it may, and a block’s row
 })
 
 for (const reader of [undefined, {}])
-  test(`a bad frame in the final past, read ${reader ? 'ahead' : 'by the applier'}, changes nothing at once, and stops the applier at its place`, async () => {
+  test(`a bad finalized frame read ${reader ? 'ahead' : 'by the applier'} aborts the batch and halts the applier at that block`, async () => {
     const feed = new Feed()
     await feed.begin()
     const frames = feed.branch(undefined, '', 30)
@@ -233,7 +233,10 @@ for (const reader of [undefined, {}])
     snapshot.release()
   })
 
-/** Blocks 301 to 312 over a base without a state. Those up to 305 are final. */
+/**
+ * Builds an attached feed with blocks 301 to 312, whose start block has no state. Blocks up to 305 are
+ * finalized.
+ */
 async function livingFeed(unfit: number, fault: 'wipes storage' | 'values before'): Promise<Feed> {
   const feed = new Feed(createChainBuilder({ number: 300 }))
   await feed.begin(1, false, { chainConfig: '{"chainId":1}', hashesBelow: new Uint8Array(255 * 32) })
@@ -250,7 +253,7 @@ async function livingFeed(unfit: number, fault: 'wipes storage' | 'values before
   return feed
 }
 
-test('a store without a first state refuses the same frames, however it takes them', async () => {
+test('a partial-state store rejects the same frames in batches and one by one', async () => {
   const atOnce = { blocksAtOnce: 20, blocksMin: 1 }
   for (const fault of ['wipes storage', 'values before'] as const)
     for (const unfit of [303, 310])
@@ -260,7 +263,7 @@ test('a store without a first state refuses the same frames, however it takes th
       }
 })
 
-test('a bad frame that waits above the last block of a catch-up stops the applier later', async () => {
+test('a bad frame above the last block of a catch-up halts the applier later', async () => {
   const feed = new Feed()
   await feed.begin()
   const frames = feed.branch(undefined, '', 12)
@@ -271,10 +274,10 @@ test('a bad frame that waits above the last block of a catch-up stops the applie
   )
   await feed.say('m1', headAt(settled, settled), headAt(last, settled))
   const applier = await live(feed, memoryKeyValue(), { blocksAtOnce: 20, blocksMin: 1 })
-  assert.match(applier.halted() ?? '', /^block 12 .* failed its checks/)
+  assert.match(applier.halted() ?? '', /^block 12 .* failed verification/)
 })
 
-test('after a catch-up the verified block is the parent of the first unproven one', async () => {
+test('after catch-up, the verified head is the parent of the first unproven block', async () => {
   const feed = new Feed()
   await feed.begin()
   const proven = feed.block(undefined, '', 1)
@@ -288,7 +291,7 @@ test('after a catch-up the verified block is the parent of the first unproven on
   assert.deepEqual([snapshot.heads.head.number, snapshot.heads.verified], [12, refOf(proven.block.header)])
 })
 
-test('a store that is half way to a block which its feed does not have is refused', async () => {
+test('catch-up rejects a store that was interrupted on its way to a block that the feed lacks', async () => {
   const feed = new Feed()
   await feed.begin()
   const frames = feed.branch(undefined, '', 30)
@@ -309,7 +312,7 @@ test('a store that is half way to a block which its feed does not have is refuse
   })
 })
 
-test('with a state trie blocks are taken many at once too; where their root is another, the applier stops at the block that is wrong', async () => {
+test('catch-up batches blocks with a state trie too, and on a root mismatch the applier halts at the wrong block', async () => {
   const BLOCKS = 90
   for (const [wrong, reader] of [
     [undefined, undefined],
@@ -343,7 +346,11 @@ test('with a state trie blocks are taken many at once too; where their root is a
     if (wrong === undefined) {
       assert.equal((await life).halted(), undefined)
       assert.ok(transactions < BLOCKS, `${transactions} transactions`)
-    } else assert.match((await life).halted() ?? '', new RegExp(`state after block ${last.number + 1} `))
+    } else
+      assert.match(
+        (await life).halted() ?? '',
+        new RegExp(`state root mismatch after block ${last.number + 1} `),
+      )
     const snapshot = openStore(kv, { compress: stored }).snapshot()
     snapshot.release()
     assert.deepEqual(snapshot.heads.head, refOf(last))
@@ -351,7 +358,7 @@ test('with a state trie blocks are taken many at once too; where their root is a
   }
 })
 
-test('a store with one part has the rows of that part, through reorganisations and catching up, and no others', async () => {
+test("a store that holds one part has only that part's rows, across reorgs and catch-up", async () => {
   const tables = { state: /^(accounts|storage|history)/, index: /^(logs|postings|transactions)/ }
   const parts = fc.constantFrom(['state', 'index'] as const, ['index', 'state'] as const)
   const ways = fc.oneof(limitsOf, fc.constant('block by block' as const))
@@ -397,7 +404,7 @@ test('blocks of an interrupted batch do not mix with an orphan that is then appl
   }
 })
 
-test('a store on a branch that grows and is then replaced by a shorter one catches up', async () => {
+test('a store catches up when its branch grows and is then replaced by a shorter one', async () => {
   const feed = new Feed()
   await feed.begin()
   const kv = memoryKeyValue()

@@ -1,13 +1,14 @@
 /**
- * Brings a store that is far behind close to the feed's end, before the replica is ready. First the feed
- * machine alone runs over the envelopes of all remaining records. It notes the positions at which the head
- * was a block that was never undone later. Blocks that are both final and below the horizon need no history,
- * so they are applied in batches (`Store.bulk`). Each batch ends at a point at which store, machine and
- * position agree. A read-ahead thread supplies the records, if there is one (reader.ts). The applier handles
- * the remaining blocks.
+ * Catch-up: brings a store that is far behind close to the feed's end, before the replica reports ready.
  *
- * A kill leaves the store at such a point, or marked as on its way to one. In that case the same blocks, or
- * more, are applied again.
+ * First, fork choice alone scans the remaining records, without decoding frames, for the positions at which
+ * the head was a block that was never undone later. Blocks that are finalized and older than the state
+ * history window need no history, so they are applied in batches (`Store.bulk`). Each batch ends at a point
+ * where the store, the fork-choice state and the feed position agree. A read-ahead thread supplies the
+ * records if there is one (reader.ts). The applier handles the remaining blocks.
+ *
+ * A kill leaves the store either at such a point or marked with the block that it was heading for. In the
+ * second case the same blocks, or more, are applied again.
  */
 import { Fault } from '#lib/fault.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
@@ -30,7 +31,7 @@ export const CATCH_UP_BLOCKS_MIN = 256
 /** Finalized blocks per catch-up batch, plus at most one head change. */
 const BATCH_BLOCKS = 1_024
 
-/** Blocks of one batch, and how far behind a store must be for this to begin. */
+/** The number of blocks per batch, and how many blocks behind a store must be for catch-up to run. */
 export interface CatchUpLimits {
   readonly blocksAtOnce: number
   readonly blocksMin: number
@@ -42,11 +43,14 @@ const LIMITS: CatchUpLimits = {
 
 export interface CatchUpParts extends TakingParts {
   readonly feed: RecordLog
-  /** Starts a thread that reads a stretch ahead. */
+  /** Starts a thread that reads a range of the feed ahead. */
   readonly startReader?: StartReader | undefined
 }
 
-/** @throws Fault replica/half-way, replica/bad-frame */
+/**
+ * Applies finalized blocks in batches, and returns the point from which the applier continues.
+ * @throws Fault replica/incomplete-batch, replica/bad-frame
+ */
 export async function catchUp(
   options: ApplierOptions,
   parts: CatchUpParts,
@@ -54,7 +58,7 @@ export async function catchUp(
   { blocksAtOnce, blocksMin } = LIMITS,
 ): Promise<StartingPoint> {
   const { feed, store, log } = parts
-  store.finishRestart() // a full disk may have ended the last attempt in one
+  store.finishRestart() // a full disk may have interrupted a reset during the last attempt
   finishSwitch(options, parts)
   store.dropAboveHead()
   const marked = mark(parts)
@@ -76,7 +80,7 @@ export async function catchUp(
   if (begun !== undefined && to < begun) throw halfWay(begun)
   if (to - standing.heads.head.number < (begun === undefined ? blocksMin : 1)) return standing
   const { head } = standing.heads
-  log.info('catching up: final blocks are taken many at once', { from: head.number, to, blocksAtOnce })
+  log.info('catching up: applying finalized blocks in batches', { from: head.number, to, blocksAtOnce })
   let left = survey.settled
   if (survey.undoneAt !== undefined) left = await passReorganisation(options, parts, survey, signal)
   if (left.length > 0 && !signal.aborted)
@@ -85,7 +89,10 @@ export async function catchUp(
   return standingIn(store)
 }
 
-/** The blocks before a rebase are void. The forks that beats have told there still count. */
+/**
+ * Skips to a `rebase` record and resets the store. The blocks before it are discarded, but the forks that
+ * heartbeats announced there still count.
+ */
 async function skipTo(
   restart: Restart,
   from: number,
@@ -103,7 +110,7 @@ async function skipTo(
   restartStore(parts, restart)
 }
 
-/** Batch after batch, from one stream of records. */
+/** Runs batch after batch on one stream of records. */
 async function takeAll(
   options: ApplierOptions,
   parts: CatchUpParts,
@@ -145,21 +152,21 @@ async function takeAll(
 
 interface ToTake {
   readonly left: readonly SettledBlock[]
-  /** The last block. */
+  /** Number of the last block to apply. */
   readonly to: number
   readonly begun: number | undefined
   readonly blocksAtOnce: number
 }
 
-/** A switch that was begun comes before anything else. */
+/** Completes an interrupted multi-transaction commit, which must happen before anything else. */
 function finishSwitch(options: ApplierOptions, parts: CatchUpParts): void {
   const standing = standingIn(parts.store)
   if (standing.plan !== undefined) new Applier(options, { ...parts, moved: () => {} }, standing).flush()
 }
 
 /**
- * If the cluster has undone the store's head, the applier runs first, up to a settled block that is at least
- * as high. Returns the remaining settled blocks.
+ * Runs the applier past a reorg that undid the store's head, up to a finalized block that is at least as
+ * high. Returns the remaining finalized blocks.
  */
 async function passReorganisation(
   options: ApplierOptions,
@@ -177,14 +184,14 @@ async function passReorganisation(
   for await (const records of readTo(parts.feed, applier.position(), target.position + 1, signal))
     applier.gather(records)
   applier.flush()
-  // A halt, or the hold of a shorter branch, leaves the store elsewhere.
+  // A halt or the reorg hold leaves the store at another position.
   return standingIn(parts.store).position === target.position + 1 ? settled.slice(end + 1) : []
 }
 
 function halfWay(begun: number): Fault {
   return new Fault(
     'replica/half-way',
-    `the store is half way to block ${begun}, which the feed does not have any more: remove the store's folder to fill it again`,
+    `catch-up was interrupted on its way to block ${begun}, which the feed no longer has: delete the store's directory to resync`,
     { begun },
   )
 }

@@ -12,7 +12,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { Tidying } from './compaction.ts'
 
-test('a merge is spread over blocks that come fast, and is finished in a pause', () => {
+test('Compactor spreads a merge over blocks that arrive quickly, and finishes it when idle', () => {
   const [chain, store] = [createChainBuilder(), openStore(memoryKeyValue(), { compress: stored })]
   store.initialise(chain.identity, chain.genesis)
   let nowMs = 0

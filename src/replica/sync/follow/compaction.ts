@@ -1,8 +1,10 @@
 /**
- * The applier's idle work: it indexes logs, merges waiting blocks into the state, drops history below the
- * horizon, and joins old runs. Each transaction is one small step, because the next block may come at any
- * moment. No step runs right after a switch. Other replicas on the machine need the cores for the same block
- * then, and waiting users send their requests.
+ * Compaction, the applier's idle work: indexes logs, merges diff layers into the state, prunes history that
+ * has left the state history window, and merges old runs.
+ *
+ * Each transaction is one small step, because the next block may arrive at any moment. No step runs right
+ * after a head change: other replicas on the machine then need the CPU for the same block, and callers that
+ * waited for it send their requests.
  */
 import type { Clock } from '#io/clock.ts'
 import type { Horizon } from '#lib/options.ts'
@@ -25,7 +27,7 @@ const COMPACTION_DELAY_MS = 100
 const DEFERRED_BLOCKS_MAX = 4
 /** Time after a new head during which only that block's share of the diff layers is merged. */
 const MERGE_REST_MS = 1_000
-/** A change counts as two rows, so merging is a fifth faster than new blocks at least. */
+/** A change counts as two rows, so merging is at least a fifth faster than new blocks arrive. */
 const ROWS_A_MERGE_STEP = (2 * MERGE_POLICY.stepChanges) / 1.2
 
 export class Tidying {
@@ -33,14 +35,17 @@ export class Tidying {
   readonly #store: Store
   readonly #clock: Clock
   readonly #board: Board
-  /** Where the index stood when it last fell behind. */
+  /** The position of the log index when it last fell behind. */
   #behind: { readonly indexed: number; readonly atMs: number } | undefined
-  /** New blocks since tidying last finished, and the time of the last one. */
+  /** The number of new blocks since compaction last finished, and the time of the last one. */
   #blocks = 0
   #blocksMs = 0
-  /** Nothing is left to do since the last commit of something else. */
+  /** True if no work remains. The next write resets it. */
   #isDone = false
-  /** Steps of a merge that the new blocks have earned. The rest waits, so that sixteen blocks are not merged between two. */
+  /**
+   * Budget of merge steps, granted by new blocks. The rest is deferred, so that sixteen blocks are not merged
+   * between two new ones.
+   */
   #mergeSteps = 0
   #isMergeResting = false
 
@@ -54,7 +59,7 @@ export class Tidying {
     this.#board = board
   }
 
-  /** Something was written, with so many new blocks and rows (commit-size.ts). */
+  /** Records a commit with this many new blocks and rows (commit-size.ts). */
   written(blocks: number, rows: number): void {
     this.#isMergeResting = false
     this.#mergeSteps += Math.ceil(rows / ROWS_A_MERGE_STEP)
@@ -64,7 +69,8 @@ export class Tidying {
   }
 
   /**
-   * Milliseconds until the next step is due. Beats, marks and an unbroken run of blocks do not postpone it.
+   * Returns the milliseconds until the next step is due. Heartbeats, finality updates and a continuous stream
+   * of blocks do not postpone it.
    */
   waitMs(): number {
     if (this.#isMergeResting) return Math.max(0, this.#blocksMs + MERGE_REST_MS - this.#clock.nowMs())
@@ -72,7 +78,7 @@ export class Tidying {
     return isLate ? 0 : Math.max(0, this.#blocksMs + COMPACTION_DELAY_MS - this.#clock.nowMs())
   }
 
-  /** One step; true while there is more to do. */
+  /** Runs one step. Returns true while there is more to do. */
   step(commit: (change: (writer: StoreWriter) => void) => void): boolean {
     if (this.#isDone) return false
     const { chore, from, isAny } = this.#due()
@@ -102,7 +108,7 @@ export class Tidying {
     return inSnapshot(this.#store, (snapshot) => {
       const { historyFrom, indexed, heads } = snapshot
       const chore = snapshot.chore()
-      // The size of history counts only after the old rows are gone.
+      // The size of the history is meaningful only after the old rows are deleted.
       if (chore === 'prune') return { chore, from: historyFrom, isAny: true }
       const wanted = oldestKept(this.#horizon, snapshot, () => this.#store.historyBytes())
       const kept = Math.min(wanted, this.#board.heldFrom())

@@ -9,17 +9,17 @@ import { createApplierMetrics, REPLICA_CONDITIONS } from '#replica/sync/metrics.
 import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
 import { coverSeconds, watchFeedCover } from './feed-cover.ts'
 
-test('a feed covers a store for as long as it takes to come as far as the store is from its start', () => {
+test("retentionMarginSeconds divides the store's distance from the feed's start by the record rate", () => {
   const at = (atMs: number, first: number, next: number) => ({ atMs, first, next })
   assert.equal(coverSeconds([], 10), undefined)
   assert.equal(coverSeconds([at(0, 0, 100)], 10), Number.POSITIVE_INFINITY)
   assert.equal(coverSeconds([at(0, 50, 100)], 80), undefined)
-  assert.equal(coverSeconds([at(0, 40, 100), at(10_000, 50, 120)], 80), 15) // 30 records at two a second
+  assert.equal(coverSeconds([at(0, 40, 100), at(10_000, 50, 120)], 80), 15) // 30 records at two per second
   assert.equal(coverSeconds([at(0, 40, 100), at(10_000, 90, 120)], 80), 0)
-  assert.equal(coverSeconds([at(0, 40, 100), at(10_000, 50, 100)], 80), undefined) // nothing comes
+  assert.equal(coverSeconds([at(0, 40, 100), at(10_000, 50, 100)], 80), undefined) // no new records
 })
 
-test('the log tells once when the feed covers too little, and once when it is enough again', async () => {
+test('watchRetentionMargin logs once when the margin is too short and once when it recovers', async () => {
   const clock = createVirtualClock()
   const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
   const told: string[] = []
@@ -33,7 +33,7 @@ test('the log tells once when the feed covers too little, and once when it is en
   const stop = new AbortController()
   const metrics = createApplierMetrics(createMeterRegistry())
   const conditions = createConditions(REPLICA_CONDITIONS, { log, gauge: metrics.condition })
-  // Ten records a look; the store follows at the end.
+  // The feed grows by ten records per poll, and the store stays at its end.
   const bounds = async () => {
     next += 10
     board.setApplied(next)
@@ -49,10 +49,10 @@ test('the log tells once when the feed covers too little, and once when it is en
   first = 1_000
   await clock.advance(30_000)
   assert.equal(board.feedCover()?.first, 1_000)
-  assert.match(told.join('\n'), /^warn the feed covers this store for a short time/)
+  assert.match(told.join('\n'), /^warn feed retention is low/)
   assert.equal(told.length, 1)
-  await clock.advance(120_000) // it grows, and nothing is dropped
-  assert.match(told[1] ?? '', /^info .* long enough again/)
+  await clock.advance(120_000) // the feed grows and nothing is trimmed
+  assert.match(told[1] ?? '', /^info .* sufficient again/)
   assert.equal(told.length, 2)
   stop.abort()
   await watching

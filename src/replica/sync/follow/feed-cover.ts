@@ -1,8 +1,10 @@
 /**
- * Estimates how long the feed would keep a store's next record if the store stopped now. It divides the
- * distance from the feed's start to the store's position by the recent rate of records. A feed that still has
- * its first record covers every store for ever. The estimate has a margin and is only for operators. The feed
- * itself decides whether a store can continue (`feed/too-old`).
+ * Estimates the retention margin: how long the feed would keep the store's next record if the replica stopped
+ * now. It is the distance from the feed's start to the store's position, divided by the recent record rate.
+ * It is infinite while the feed still has its first record.
+ *
+ * The estimate is approximate and only for operators. The feed itself decides whether a store can continue
+ * (`feed/too-old`).
  */
 import type { Clock } from '#io/clock.ts'
 import type { Conditions } from '#telemetry/conditions.ts'
@@ -14,7 +16,7 @@ import type { Board } from '#store/progress/shared-status.ts'
 const CHECK_INTERVAL_MS = 1_000
 /** Samples from which the feed's rate is estimated (ten minutes). */
 const SAMPLES_MAX = 600
-/** The warning clears only at this multiple of the margin, because the estimate fluctuates. */
+/** The warning clears only at this multiple of the minimum, because the estimate fluctuates. */
 const ENOUGH_AGAIN = 1.25
 
 export interface CoverSample extends LogBounds {
@@ -22,7 +24,7 @@ export interface CoverSample extends LogBounds {
 }
 
 /**
- * Seconds; Infinity if nothing was dropped; undefined while the rate is not known.
+ * Returns the margin in seconds: Infinity if the feed was never trimmed, undefined while the rate is unknown.
  * @param samples oldest first
  */
 export function coverSeconds(samples: readonly CoverSample[], position: number): number | undefined {
@@ -35,7 +37,11 @@ export function coverSeconds(samples: readonly CoverSample[], position: number):
   return (Math.max(0, position - newest.first) * seconds) / records
 }
 
-/** Keeps checking until the signal is aborted. @param bounds of the feed; undefined while it is away */
+/**
+ * Polls the feed's bounds and updates the metrics and the `feed/short` condition, until the signal is
+ * aborted.
+ * @param bounds returns undefined while the feed is unreachable
+ */
 export async function watchFeedCover(
   options: { readonly feedRetentionMinMs: number },
   parts: {

@@ -13,7 +13,7 @@ import { createFeedHealth } from './feed-health.ts'
 
 const NO_BLOCKS = 0
 
-/** A replica whose feed is what the test says. */
+/** Creates a health monitor on a feed that the test controls. */
 function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number | undefined } = {}) {
   const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
   const clock = createVirtualClock()
@@ -22,7 +22,7 @@ function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number |
   const stop = new AbortController()
   let head = 0
   const metrics = createApplierMetrics(meter)
-  /** One past its last record, and the next that the applier reads. */
+  /** `next` is one past the feed's last record; `read` is the next position that the applier reads. */
   const feed = { next: 0, read: 0, last: [] as { position: number; bytes: Uint8Array }[] }
   const conditions = createConditions(REPLICA_CONDITIONS, {
     log: silent,
@@ -46,7 +46,7 @@ function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number |
   void health.watch(stop.signal)
   const value = (name: string): number =>
     Number(new RegExp(`^drover_replica_${name} (.*)$`, 'm').exec(meter.render())?.[1])
-  /** Beats each half second, and a block each `blockMs`. */
+  /** Runs the feed for `ms`, with a heartbeat every half second and a block every `blockMs`. */
   const live = async (ms: number, blockMs: number): Promise<void> => {
     for (let at = 0; at < ms; at += 500) {
       if (at % blockMs === 0) board.announce(board.announcedNumber() + 1)
@@ -67,7 +67,7 @@ function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number |
   }
 }
 
-test('a replica whose feed is silent leaves, and comes back when it is at the end and has been for a while', async () => {
+test("a replica with a silent feed goes out of service, and returns after some time at the feed's end", async () => {
   const { board, clock, moves, value, live, end } = replica()
   await live(10_000, 2_000)
   await clock.advance(59_000)
@@ -76,7 +76,7 @@ test('a replica whose feed is silent leaves, and comes back when it is at the en
   assert.equal(board.isStale(), true)
   assert.ok(value('feed_idle_seconds') > 60)
 
-  board.setFeedEnd(100) // found again, and much to read
+  board.setFeedEnd(100) // reconnected, with a large backlog
   await live(10_000, 2_000)
   assert.equal(board.isStale(), true)
   board.setApplied(100)
@@ -88,7 +88,7 @@ test('a replica whose feed is silent leaves, and comes back when it is at the en
   end()
 })
 
-test('a replica that stood still does not blame the feed, but leaves if that was too long', async () => {
+test('a paused process does not report the feed as silent, but goes out of service after a long pause', async () => {
   const { board, clock, conditions, live, end } = replica()
   const isSilentAfter = async (pausedMs: number, runMs: number): Promise<boolean> => {
     clock.pause(pausedMs)
@@ -105,7 +105,7 @@ test('a replica that stood still does not blame the feed, but leaves if that was
   end()
 })
 
-test('the first slow block after a burst is no stalled chain', async () => {
+test('the first slow block after a burst does not count as a stalled chain', async () => {
   const { board, value, live, end } = replica({ stampedBlockMs: 12_000 })
   board.announce(1)
   await live(30_000, 500)
@@ -116,7 +116,7 @@ test('the first slow block after a burst is no stalled chain', async () => {
   end()
 })
 
-test('a chain has not stalled before any block is announced, nor while it grows again from a lower head', async () => {
+test('the chain is not stalled before any block is announced, nor while it regrows from a lower head', async () => {
   const { board, value, live, end } = replica({ stampedBlockMs: 2_000 })
   await live(30_000, NO_BLOCKS)
   assert.equal(value('chain_stalled'), 0)
@@ -128,7 +128,7 @@ test('a chain has not stalled before any block is announced, nor while it grows 
   end()
 })
 
-test('a chain that stands still is told from a feed that is silent, in block times', async () => {
+test('a stalled chain is detected in block times and distinguished from a silent feed', async () => {
   const { board, value, live, clock, end } = replica()
   board.announce(1)
   await live(60_000, 2_000)
@@ -141,11 +141,11 @@ test('a chain that stands still is told from a feed that is silent, in block tim
   await live(4_000, 2_000)
   assert.equal(value('chain_stalled'), 0)
   await clock.advance(30_000)
-  assert.equal(value('chain_stalled'), 0, 'nobody is heard: who knows')
+  assert.equal(value('chain_stalled'), 0, "without heartbeats the chain's status is unknown")
   end()
 })
 
-test('how far the store is behind the masters is counted in blocks', async () => {
+test("the store's lag behind the masters is measured in blocks", async () => {
   const { value, live, apply, end } = replica()
   await live(20_000, 2_000)
   apply(7)
@@ -157,7 +157,7 @@ test('how far the store is behind the masters is counted in blocks', async () =>
   end()
 })
 
-test('while the applier stands still, the last record of the feed announces its block', async () => {
+test("while the applier is stalled, the feed's last record still announces its block", async () => {
   const { board, clock, feed, end } = replica()
   const body = beatAt({ number: 20, hash: `0x${'11'.repeat(32)}` as BlockHash })
   const envelope = { schema: 1, cluster: 'test', producer: 'm1', epoch: 1, incarnation: 1n, sequence: 1 }
@@ -172,7 +172,7 @@ test('while the applier stands still, the last record of the feed announces its 
   end()
 })
 
-test('an applier that is slow for long is behind, one that catches up quickly is not', async () => {
+test('an applier that stays slow is reported as behind, and one that catches up quickly is not', async () => {
   const { board, conditions, clock, end, feed } = replica()
   board.setReady()
   const follow = async (seconds: number, appliedAfterSeconds: number): Promise<void> => {
@@ -194,7 +194,7 @@ test('an applier that is slow for long is behind, one that catches up quickly is
   end()
 })
 
-test('with a beat every ten seconds, a stale replica comes back at the second beat', async () => {
+test('with a heartbeat every ten seconds, a stale replica returns at the second heartbeat', async () => {
   const { board, clock, live, end } = replica()
   await clock.advance(61_000)
   await live(500, NO_BLOCKS)

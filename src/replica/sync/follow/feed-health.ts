@@ -1,11 +1,11 @@
 /**
- * Tells three cases apart: the feed is silent, the applier lags behind it, or the chain itself has stalled.
- * Masters beat at least once a second by default, so a feed without new records is lost, even if its
- * connection looks fine. The feed's end is checked separately, because a stuck applier (a full disk) reads
- * nothing and would seem caught up.
+ * Monitors the feed and distinguishes three failures: the feed is silent, the applier lags behind it, or the
+ * chain itself has stalled. By default masters send a heartbeat at least once a second, so a feed without new
+ * records is lost even if its connection looks fine. The feed's end is polled separately, because a stuck
+ * applier (with a full disk, say) reads nothing and would seem caught up.
  *
- * If the feed is silent for too long, the replica tells gateways and load balancers to ask others. It returns
- * only after it has been at the feed's end for a while, so it does not flap.
+ * If the feed is silent for too long, the replica signals gateways and load balancers to route elsewhere. To
+ * avoid flapping, it returns only after it has been at the feed's end for a while.
  */
 import type { Clock } from '#io/clock.ts'
 import type { Conditions } from '#telemetry/conditions.ts'
@@ -21,18 +21,18 @@ const CHECK_INTERVAL_MS = 500
 const END_POLL_INTERVAL_MS = 1_000
 const BEHIND_MS_MAX = syncLimits.replicaLagTimeoutMs.value
 const SILENT_MS_MAX = syncLimits.feedSilenceTimeoutMs.value
-/** The replica must hear the feed for this long before it serves again. */
+/** The replica must receive records for this long before it serves again. */
 const RECOVERY_MS = 3_000
-/** The chain has stalled if masters are heard, but none has a new block for this many block times. */
+/** The chain has stalled if heartbeats arrive, but no master has a new block for this many block times. */
 const STALLED_BLOCK_TIMES = 5
 const STALLED_MS_MIN = syncLimits.chainStalledMinMs.value
-/** Weight of the newest block in the learned block time. */
+/** Weight of the newest block in the moving average of the block time. */
 const NEWEST = 0.2
 
 export interface FeedHealth {
-  /** Records have come. */
+  /** Notes that records have arrived. */
   heard(): void
-  /** Until the signal is aborted. */
+  /** Updates the conditions and metrics periodically until the signal is aborted. */
   watch(signal: AbortSignal): Promise<void>
 }
 
@@ -43,11 +43,11 @@ export interface FeedHealthParts {
   readonly conditions: Conditions<ReplicaCondition>
   /** Number of the store's head. */
   readonly head: () => number
-  /** The block time by the stored headers, if they tell it. */
+  /** Returns the block time from the stored headers, if their timestamps are usable. */
   readonly stampedBlockMs: () => number | undefined
-  /** Next position that the applier reads; undefined before it begins. */
+  /** Returns the next position that the applier reads, or undefined before it starts. */
   readonly position: () => number | undefined
-  /** Undefined while it is away. */
+  /** Returns the feed, or undefined while it is unreachable. */
   readonly feed: () => Pick<RecordLog, 'bounds' | 'read'> | undefined
 }
 
@@ -58,7 +58,7 @@ export function createFeedHealth(
   const { board, clock, metrics, conditions } = parts
   let heardMs = clock.nowMs()
   let lookedMs = heardMs
-  /** When the silence began, moved on by the time in which this process could not listen. */
+  /** Start of the silence, moved forward by any time in which this process could not receive. */
   let listenedSinceMs = heardMs
   let backSinceMs: number | undefined
   const heard = (): void => {
@@ -73,7 +73,7 @@ export function createFeedHealth(
     board.setSilentSeconds(silentMs / 1_000)
     // An unreachable feed is also silent. Report only one of the two conditions.
     if (conditions.has('feed/away')) listenedSinceMs = nowMs
-    // A late check means that this process stood still, which is no fault of the feed.
+    // A late check means that this process was paused, which is not the feed's fault.
     const lateMs = Math.max(0, nowMs - lookedMs - 2 * CHECK_INTERVAL_MS)
     listenedSinceMs = Math.min(nowMs, Math.max(heardMs, listenedSinceMs) + lateMs)
     lookedMs = nowMs
@@ -113,14 +113,14 @@ function createChainWatch({ board, clock, metrics, conditions, head, stampedBloc
     const number = board.announcedNumber()
     if (number > announced) {
       const eachMs = (nowMs - announcedMs) / (number - announced)
-      // The first interval begins at this process's start, not at a block.
+      // The first interval starts with this process, not at a block.
       blockMs =
         announced === 0 ? undefined : blockMs === undefined ? eachMs : blockMs + NEWEST * (eachMs - blockMs)
     }
     if (number !== announced) announcedMs = nowMs
     announced = number
     const stillMs = nowMs - announcedMs
-    // The learned time is too short after a client or this replica has caught up.
+    // Prefer the headers: the measured time is too short after a client or this replica has caught up.
     const limitMs = (): number =>
       STALLED_BLOCK_TIMES * (stampedBlockMs() ?? blockMs ?? Number.POSITIVE_INFINITY)
     const isStalled = isHeard && announced > 0 && stillMs > STALLED_MS_MIN && stillMs > limitMs()
@@ -131,9 +131,9 @@ function createChainWatch({ board, clock, metrics, conditions, head, stampedBloc
 }
 
 /**
- * Asks the feed for its end and measures how long a record waits until it is applied. The end found by one
- * check is a mark, which the applier must reach in time. If the applier does not move, the last record is
- * read for the masters' head.
+ * Polls the feed's end and measures how long a record waits until it is applied. The end found by one poll
+ * becomes a target that the applier must reach in time. If the applier makes no progress, the last record is
+ * read to learn the masters' head.
  */
 function createEndWatch(parts: FeedHealthParts, heard: () => void) {
   const { board, clock, metrics, conditions } = parts
@@ -143,7 +143,10 @@ function createEndWatch(parts: FeedHealthParts, heard: () => void) {
   let lastPosition: number | undefined
   let markedEnd = 0
   let measuredMs = clock.nowMs()
-  /** How long the mark has been unreached, and the applier's lag judged by this mark and the previous one. */
+  /**
+   * How long the target has been unreached, and the applier's lag as measured by this target and the previous
+   * one.
+   */
   let unmetMs = 0
   let behindMs = 0
 
@@ -163,8 +166,7 @@ function createEndWatch(parts: FeedHealthParts, heard: () => void) {
       unmetMs = 0
       markedEnd = end
     } else {
-      // Time without a check, because the feed or this process stood still, does not count as the applier's
-      // lag.
+      // Time without a poll, because the feed or this process was stalled, does not count as applier lag.
       unmetMs += Math.min(nowMs - measuredMs, 2 * END_POLL_INTERVAL_MS)
       behindMs = Math.max(behindMs, unmetMs)
     }

@@ -22,7 +22,7 @@ import { followFeed } from './follow-feed.ts'
 import { feedWithGap } from '#replica/sync/testing/gap.ts'
 import { beatAt, Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
 
-/** A feed that can be away: then every use of it fails, also of what was opened before. */
+/** A feed connection that can go down. Every call then fails, including on handles opened earlier. */
 class Line {
   readonly #feed: Feed
   #lost = Promise.withResolvers<never>()
@@ -62,7 +62,7 @@ class Line {
   }
 }
 
-/** A running replica without answer threads; whatever it tells them is kept. */
+/** Starts a replica without RPC threads, and records the notifications that it would send them. */
 function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
   const line = new Line(feed)
   const store = openStore(kv, { compress: stored })
@@ -73,7 +73,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
   const lines: string[] = []
   const write: Logger['info'] = (message, fields) => void lines.push(`${message} [${fields?.['code'] ?? ''}]`)
   const news: ApplierNews[] = []
-  /** What was true when answer threads were told of a change. */
+  /** The replica's status at each notification of a change. */
   const told: { readonly head: number; readonly ready: boolean }[] = []
   let ask: (message: AnswererAsks) => void = () => {}
   const look = () => {
@@ -106,7 +106,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
   running.catch(() => {}) // handled where it is awaited
   return {
     ...{ line, store, board, clock, news, told, running, look, lines },
-    /** Of a metric without the role's name. */
+    /** Reads a metric by its name without the role's prefix. */
     value: (metric: string): number =>
       Number(
         meter
@@ -131,7 +131,7 @@ async function publish(feed: Feed, frames: readonly Frame[], finalized?: Frame):
   await feed.say('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(last(frames), finalized))
 }
 
-test('a replica waits for a feed that is still empty, makes its store, and is ready at the feed’s end', async () => {
+test('a replica waits on an empty feed, creates its store, and becomes ready at the feed’s end', async () => {
   const feed = new Feed()
   const { clock, store, news, board, look, close } = follow(feed)
   await clock.advance(10)
@@ -150,7 +150,7 @@ test('a replica waits for a feed that is still empty, makes its store, and is re
   await close()
 })
 
-test('far behind, many blocks are one transaction, and a replica is not ready before the feed’s end', async () => {
+test('a replica that is far behind commits many blocks at once and is not ready before the feed’s end', async () => {
   const feed = new Feed()
   await feed.begin()
   const frames = feed.branch(undefined, '', 200)
@@ -165,7 +165,7 @@ test('far behind, many blocks are one transaction, and a replica is not ready be
   await close()
 })
 
-test('when the feed is lost the replica finds it again, and goes on where it was', async () => {
+test('a replica reconnects to a lost feed and resumes at its position', async () => {
   const feed = new Feed()
   await feed.begin()
   const frames = feed.branch(undefined, '', 4)
@@ -188,7 +188,7 @@ test('when the feed is lost the replica finds it again, and goes on where it was
   await close()
 })
 
-test('a replica that has seen no block come knows from its store when the chain has stalled', async () => {
+test('a replica that has received no new block detects a stalled chain from its stored headers', async () => {
   const feed = new Feed()
   await feed.begin()
   const chain = feed.branch(undefined, '', 4) // with timestamps 12 s apart
@@ -207,7 +207,7 @@ test('a replica that has seen no block come knows from its store when the chain 
   await close()
 })
 
-test('a held head is applied when its time is up though nothing more comes from the feed', async () => {
+test('a held-back head is applied when the hold expires, even if no further record arrives', async () => {
   const feed = new Feed()
   await feed.begin()
   await publish(feed, feed.branch(undefined, '', 4))
@@ -223,7 +223,7 @@ test('a held head is applied when its time is up though nothing more comes from 
   await close()
 })
 
-test('a head that is held back is not called applied because the feed was lost and found', async () => {
+test('a held-back head is not reported as applied after a reconnect', async () => {
   const feed = new Feed()
   await feed.begin()
   await publish(feed, feed.branch(undefined, '', 4))
@@ -241,7 +241,7 @@ test('a head that is held back is not called applied because the feed was lost a
   await close()
 })
 
-test('when no record waits, history below the horizon goes', async () => {
+test('history outside the state history window is pruned while no record is waiting', async () => {
   const feed = new Feed()
   await feed.begin()
   const frames = feed.branch(undefined, '', 300)
@@ -252,7 +252,7 @@ test('when no record waits, history below the horizon goes', async () => {
   await close()
 })
 
-test('after a block there is a pause before it is indexed, however many beats come, and none where blocks leave no room for one', async () => {
+test('indexing is delayed after a block regardless of heartbeats, but not postponed by a stream of blocks', async () => {
   const feed = new Feed()
   await feed.begin()
   const frames = feed.branch(undefined, '', 5)
@@ -275,7 +275,7 @@ test('after a block there is a pause before it is indexed, however many beats co
   await close()
 })
 
-test('with the disk full nothing is applied and nothing ends; with room it goes on', async () => {
+test('a replica pauses without exiting while the disk is full, and resumes when space is freed', async () => {
   const feed = new Feed()
   await feed.begin()
   const kv = memoryKeyValue()
@@ -301,11 +301,11 @@ test('with the disk full nothing is applied and nothing ends; with room it goes 
   }
   await clock.advance(2_000)
   assert.equal(look().head.number, 0)
-  assert.match(ready(), /^the disk is full.*\(store\/disk-low\): make room/)
+  assert.match(ready(), /^the disk is full.*\(store\/disk-low\): free disk space/)
   assert.equal(value('condition{code="store/disk-low"}'), 1)
   assert.equal(value('head_lag_blocks'), 9)
   assert.ok(value('feed_lag_records') >= 9)
-  assert.ok(value('feed_idle_seconds') < 5, 'the feed is heard: it is not the one to blame')
+  assert.ok(value('feed_idle_seconds') < 5, 'the feed is not reported as silent')
   isFull = false
   await clock.advance(2_000)
   assert.deepEqual(look().head, refAt(last(frames)))
@@ -313,13 +313,13 @@ test('with the disk full nothing is applied and nothing ends; with room it goes 
   assert.equal(value('condition{code="store/disk-low"}'), 0)
   assert.equal(value('head_lag_blocks'), 0)
   assert.deepEqual(lines.slice(known), [
-    'the disk is full: no block is written until there is room [store/disk-low]',
-    'the disk has room again: blocks are written [store/disk-low]',
+    'the disk is full: block writes are paused [store/disk-low]',
+    'disk space is available again: block writes have resumed [store/disk-low]',
   ])
   await close()
 })
 
-test('a feed that is away is said once, with the time since it was heard, and once when it is back', async () => {
+test('an unreachable feed is logged once, with the duration of the silence, and once when it recovers', async () => {
   const feed = new Feed()
   await feed.begin()
   const { clock, close, line, lines, value, board, ready } = follow(feed)
@@ -333,13 +333,13 @@ test('a feed that is away is said once, with the time since it was heard, and on
   line.mend()
   await clock.advance(5_500)
   assert.deepEqual(lines.slice(known), [
-    'the feed cannot be reached or refuses: it is tried again until it answers [feed/away]',
-    'the feed answers again [feed/away]',
+    'the feed is unreachable or rejects the connection: retrying [feed/away]',
+    'the feed is reachable again [feed/away]',
   ])
   await close()
 })
 
-test('what no waiting heals ends the replica with its name', async () => {
+test('followFeed throws a Fault that retrying cannot fix', async () => {
   const feed = new Feed()
   await feed.begin()
   await feed.log.append([Uint8Array.of(1, 2, 3)])
@@ -348,7 +348,7 @@ test('what no waiting heals ends the replica with its name', async () => {
   await assert.rejects(running, { code: 'wire/malformed' })
 })
 
-test('a replica goes on behind a gap of its feed, and follows what comes then', async () => {
+test('a replica continues after a feed gap and follows the later blocks', async () => {
   const { feed, last: newest } = await feedWithGap()
   const { clock, look, ready, news, store, close } = follow(feed)
   await clock.advance(10)

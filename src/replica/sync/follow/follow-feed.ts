@@ -1,6 +1,6 @@
 /**
- * The applier's main loop: finds the feed, brings the store to its end, follows it as it grows, and finds it
- * again when it is lost. The replica serves the blocks of its store meanwhile. All waiting is here: the
+ * The replica's sync loop: connects to the feed, catches the store up, follows new records, and reconnects
+ * when the feed is lost. Meanwhile the replica serves the blocks in its store. All waiting happens here; the
  * applier itself is synchronous.
  */
 import type { Genesis } from '#chain/fork/genesis.ts'
@@ -28,32 +28,40 @@ import { createToldForks, type ToldForks } from '#replica/sync/commit/told-forks
 const RECONNECT_MS_MIN = 100
 const RECONNECT_MS_MAX = 5_000
 const PROGRESS_EVERY_MS = 2_000
-/** Between two steps of tidying up, for other work of this thread. */
+/** Pause between two compaction steps, so that other work on this thread can run. */
 const TIDY_PAUSE_MS = 2
-/** Steps after each batch while catching up, when records always wait: history must not pile up behind. */
+/**
+ * Compaction steps after each batch during catch-up, when the applier is never idle, so that history does not
+ * pile up.
+ */
 const TIDY_STEPS_A_BATCH = 4
 const DISK_LOW_PAUSE_MS = 1_000
 
 export interface FollowParts extends Omit<ApplierParts, 'moved'> {
-  /** Not needed if the feed began at a running client's block. */
+  /** Not needed for an attached feed, which starts at a block of a running node. */
   readonly genesis: Genesis | undefined
-  /** May replace the store by a snapshot, before any reader has opened it. */
+  /** May replace the store with a snapshot, before any reader has opened it. */
   readonly restore?: ((feed: RecordLog) => Promise<void>) | undefined
-  /** For an empty store whose feed has dropped its beginning. */
+  /** Fetches a join point for an empty store whose feed has been trimmed. */
   readonly fetchJoinPoint?: FetchJoinPoint | undefined
   readonly openLog: () => Promise<RecordLog>
-  /** A thread that reads ahead while the store is far behind, if there is a core for one. */
+  /** Starts a thread that reads ahead while the store is far behind, if a CPU core is available for it. */
   readonly startReader?: StartReader
-  /** Of this process. */
+  /** The memory usage of this process. */
   readonly memory?: Pick<Memory, 'read'>
-  /** Gets each new applier, through which other work of this thread writes the store. */
+  /** Called with each new applier, through which other tasks on this thread write to the store. */
   readonly onApplier?: ((applier: Applier) => void) | undefined
   readonly answerers: Mailbox<ApplierNews, AnswererAsks>
 }
 
 type FollowWork = FollowParts & { readonly conditions: Conditions<ReplicaCondition> }
 
-/** Until the signal is aborted. @throws Fault of startingPointOf, wire/*, feed/foreign, replica/too-deep, store/* */
+/**
+ * Keeps the store in sync with the feed until the signal is aborted. Reconnects with exponential backoff
+ * after a transient Fault, and waits while the disk is full.
+ *
+ * @throws Fault wire/*, feed/foreign, replica/too-deep, store/*, and those of `prepareStore`
+ */
 export async function followFeed(
   options: ApplierOptions & { readonly staleAfterMs: number; readonly feedRetentionMinMs?: number },
   given: FollowParts,
@@ -64,7 +72,7 @@ export async function followFeed(
   const conditions = createConditions(REPLICA_CONDITIONS, {
     log: given.log,
     gauge: given.metrics.condition,
-    changed: board.setConditions, // gateways are told with the next status
+    changed: board.setConditions, // gateways receive them with the next status
   })
   const parts: FollowWork = { ...given, conditions }
   let current: RecordLog | undefined
@@ -113,7 +121,7 @@ export async function followFeed(
       conditions.set('feed/away', false)
       pauseMs = RECONNECT_MS_MIN
       await consume(applier, current, { ...parts, forks, heard: health.heard }, signal)
-      if (applier.isOver()) applier = undefined // begins as after a restart
+      if (applier.isOver()) applier = undefined // start over, as after a process restart
     } catch (thrown) {
       if (signal.aborted) break
       if (!isPassing(thrown)) throw thrown
@@ -121,7 +129,7 @@ export async function followFeed(
       await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: the loop ends
       pauseMs = Math.min(RECONNECT_MS_MAX, 2 * pauseMs)
     } finally {
-      await current?.close().catch(() => {}) // it is given up in any case
+      await current?.close().catch(() => {}) // the connection is abandoned either way
       current = undefined
     }
   }
@@ -131,7 +139,7 @@ function headNumber(store: Store): number {
   return inSnapshot(store, ({ heads }) => heads.head.number)
 }
 
-/** Makes or checks the store, and tells the answer threads that it is there. */
+/** Creates or validates the store, and notifies the RPC threads that they can open it. */
 async function open(parts: FollowWork, feed: RecordLog, signal: AbortSignal): Promise<void> {
   const { answerers, board, store, genesis } = parts
   await parts.restore?.(feed)
@@ -157,8 +165,7 @@ const PASSING: readonly string[] = [
 ]
 
 /**
- * Takes records from the log until it is lost or the signal is aborted. Timed and idle work runs between
- * records.
+ * Applies records until the feed is lost or the signal is aborted. Timed and idle work runs between records.
  */
 async function consume(
   applier: Applier,
@@ -204,7 +211,10 @@ function tellStops(applier: Applier, conditions: FollowWork['conditions']): void
   conditions.set('feed/disputed', dispute !== undefined, dispute && { dispute: describeDispute(dispute) })
 }
 
-/** Until records come: tidies up in small steps, and steps down once a held head has waited long enough. */
+/**
+ * Waits for records. Meanwhile it compacts in small steps, and commits a held-back head once its hold
+ * expires.
+ */
 async function whileQuiet(
   applier: Applier,
   coming: Promise<unknown>,
@@ -239,7 +249,10 @@ async function isHereWithin(clock: Clock, coming: Promise<unknown>, ms: number):
   return isHere
 }
 
-/** With the disk full nothing is applied, and the store's blocks are served, until there is room. */
+/**
+ * Runs `work`, retrying while the disk is full. Meanwhile nothing is applied, and the stored blocks are still
+ * served.
+ */
 async function whenRoom<T>(
   work: () => T | Promise<T>,
   { clock, conditions }: FollowWork,
@@ -258,7 +271,9 @@ async function whenRoom<T>(
   }
 }
 
-/** How far the applier is from the feed's end: for answer threads and for people. */
+/**
+ * Tracks the applier's distance from the feed's end: sets readiness for the RPC threads, and logs progress.
+ */
 function createProgress(applier: Applier, { board, clock, log, conditions, answerers }: FollowWork) {
   const startMs = clock.nowMs()
   const startAt = applier.position()

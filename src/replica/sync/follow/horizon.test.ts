@@ -13,7 +13,7 @@ import {
   stampedBlockMs,
 } from './horizon.ts'
 
-/** A chain to block 1,000 with a block every 12 s, final to 930, with history from 100. */
+/** A chain of 1,000 blocks, 12 s apart, finalized up to 930, with history from 100. */
 const ref = (number: number): BlockRef => ({ number, hash: '0x' as BlockRef['hash'] })
 const snapshot = {
   heads: { head: ref(1_000), finalized: ref(930), safe: ref(930), verified: ref(1_000) },
@@ -24,34 +24,34 @@ const snapshot = {
 }
 const kept = (horizon: Horizon, bytes = 0): number => oldestKept(horizon, snapshot, () => bytes)
 
-test('a horizon of blocks keeps the states of so many blocks before the head', () => {
+test('a window in blocks keeps the state of that many blocks before the head', () => {
   assert.equal(kept({ kind: 'blocks', blocks: 128 }), 872)
   assert.equal(kept({ kind: 'blocks', blocks: 2_000 }), 100)
 })
 
-test('what is not final is kept whatever the horizon says', () => {
+test('the state of unfinalized blocks is kept regardless of the window', () => {
   assert.equal(kept({ kind: 'blocks', blocks: 10 }), 930)
   assert.equal(kept({ kind: 'time', seconds: 1 }), 930)
 })
 
-test('a horizon of time keeps the state that was the latest so long before the head, to the second', () => {
+test('a window in time keeps the state that was current that long before the head, to the second', () => {
   assert.equal(kept({ kind: 'time', seconds: 12 * 200 }), 800)
   assert.equal(kept({ kind: 'time', seconds: 12 * 200 + 1 }), 799)
   assert.equal(kept({ kind: 'time', seconds: 12 * 200 - 1 }), 800)
   assert.equal(kept({ kind: 'time', seconds: 1_000_000 }), 100)
 })
 
-test('a horizon of bytes drops some blocks while there is too much', () => {
+test('a window in bytes prunes a few blocks at a time while the history is too large', () => {
   assert.equal(kept({ kind: 'bytes', bytes: 1_000 }, 1_001), 116)
   assert.equal(kept({ kind: 'bytes', bytes: 1_000 }, 1_000), 100)
 })
 
-test('an archive drops nothing, and takes no block without its history', () => {
+test('an archive prunes nothing and applies every block with its history', () => {
   assert.equal(kept({ kind: 'all' }, 1e12), 100)
   assert.equal(blocksWithHistory({ kind: 'all' }), Number.POSITIVE_INFINITY)
 })
 
-test('timers go by the usual distance of the timestamps, if it can be a block time', () => {
+test('headerBlockTimeMs returns the median gap between timestamps if it is a plausible block time', () => {
   /** The chain halted for an hour after block 995. */
   const stamped = (seconds: number, chainFrom = 0) =>
     stampedBlockMs({
@@ -63,16 +63,16 @@ test('timers go by the usual distance of the timestamps, if it can be a block ti
   for (const ms of [stamped(1), stamped(0), stamped(600), stamped(12, 999)]) assert.equal(ms, undefined)
 })
 
-test('a store that is far behind takes history of rather more blocks than a time needs', () => {
+test('blocksWithHistory overestimates the blocks that a window in time needs', () => {
   assert.equal(blocksWithHistory({ kind: 'time', seconds: 12 * 200 }, blockSecondsInStore(snapshot)), 401)
 })
 
-test('without a measured block time, a day has room for the blocks of a 200 ms chain', () => {
+test('without a measured block time, a one-day window covers a chain with 200 ms blocks', () => {
   const empty = { ...snapshot, heads: { ...snapshot.heads, head: ref(0) } }
   assert.ok(blocksWithHistory({ kind: 'time', seconds: 86_400 }, blockSecondsInStore(empty)) >= 432_000)
 })
 
-test('the last frames of the feed show the block time, unless one is damaged', async () => {
+test('blockSecondsInFeed measures the block time from the last frames, unless one is corrupt', async () => {
   const feed = new Feed()
   const parts = feed.branch(undefined, '', 11).flatMap((frame) => partsOf(frame))
   await feed.say(

@@ -1,6 +1,7 @@
 /**
- * The operator's setting for how far back state can be read: a block count, a span of chain time, a size, or
- * everything. History that is not final is always kept, because its blocks may have to be undone.
+ * The state history window: how far back state can be read. The operator sets it as a block count, a span of
+ * chain time, a size, or everything. The history of unfinalized blocks is always kept, because they may have
+ * to be undone. This file also measures the block time, which converts time to blocks.
  */
 import type { Header } from '#chain/header/header.ts'
 import { isBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
@@ -16,19 +17,21 @@ import { decodeRecord } from '#feed/codec/record.ts'
 
 /** If history is too large, this many blocks are dropped before its size is checked again. */
 const BLOCKS_AT_ONCE = 16
-/** The assumed block time if neither the store nor the feed shows it: that of the fastest chains. */
+/** Block time assumed if neither the store nor the feed shows it: that of the fastest chains. */
 const LEAST_BLOCK_SECONDS = 0.2
 /** The assumed size of a block's history if it is unknown: that of an empty block. */
 const LEAST_BLOCK_BYTES = 4_096
 const SAMPLE_BLOCKS = 100
 const MEDIAN_BLOCKS = 16
-/** The newest records of the feed that are searched for blocks. On mainnet most of them are beats. */
+/** How many of the feed's newest records are searched for blocks. On mainnet most of them are heartbeats. */
 const SAMPLE_RECORDS = 512
 
 type Reads = Pick<Snapshot, 'heads' | 'historyFrom' | 'chainFrom' | 'header'>
 
-/** The oldest block whose state must be kept by `horizon`; not below what is kept now.
- *  @param historyBytes what history takes now */
+/**
+ * Returns the oldest block whose state the window requires, but never one that is already pruned.
+ * @param historyBytes returns the current size of the history
+ */
 export function oldestKept(horizon: Horizon, snapshot: Reads, historyBytes: () => number): number {
   const { heads, historyFrom } = snapshot
   return Math.max(historyFrom, Math.min(heads.finalized.number, wanted(horizon, snapshot, historyBytes)))
@@ -49,8 +52,8 @@ function wanted(horizon: Horizon, snapshot: Reads, historyBytes: () => number): 
 }
 
 /**
- * The first block above historyFrom that is younger than `seconds`, by binary search: no block is older than
- * its parent.
+ * Finds the first block above `historyFrom` whose timestamp is after `seconds`. Binary search works because
+ * timestamps never decrease.
  */
 function firstAfter(snapshot: Reads, seconds: number): number {
   let low = snapshot.historyFrom + 1
@@ -80,14 +83,17 @@ export function blocksWithHistory(horizon: Horizon, blockSeconds = LEAST_BLOCK_S
   }
 }
 
-/** The recent block time; undefined if the store has too few blocks. */
+/** Returns the recent block time in seconds, or undefined if the store has too few blocks. */
 export function blockSecondsInStore(snapshot: Reads): number | undefined {
   const { number } = snapshot.heads.head
   const from = Math.max(snapshot.chainFrom + 1, number - SAMPLE_BLOCKS)
   return from < number ? blockSecondsBetween(snapshot.header(from), snapshot.header(number)) : undefined
 }
 
-/** For timers: the median, which a halt of the chain does not move. Undefined if the timestamps do not tell it. */
+/**
+ * Returns the block time for timers: the median gap between recent headers, which a chain halt does not skew.
+ * Undefined if the timestamps are unusable.
+ */
 export function stampedBlockMs(snapshot: Reads): number | undefined {
   const { number } = snapshot.heads.head
   const times: number[] = []
@@ -99,7 +105,10 @@ export function stampedBlockMs(snapshot: Reads): number | undefined {
   return isBlockTime(ms) ? ms : undefined
 }
 
-/** The block time in the last records of a range of the feed; undefined if they have too few blocks. */
+/**
+ * Measures the block time in the last records of a feed range. Returns undefined if they contain too few
+ * blocks.
+ */
 export async function blockSecondsInFeed(
   range: { readonly from: number; readonly end: number },
   { feed, compress }: { readonly feed: RecordLog; readonly compress: Compress },
@@ -128,7 +137,7 @@ export async function blockSecondsInFeed(
   }
 }
 
-/** On the low side: timestamps are whole seconds, so their difference may be a second too long. */
+/** Returns a lower bound: timestamps are whole seconds, so their difference may be one second too long. */
 function blockSecondsBetween(older: Header | undefined, newer: Header | undefined): number | undefined {
   if (older === undefined || newer === undefined) return undefined
   const [seconds, blocks] = [newer.timestamp - older.timestamp - 1, newer.number - older.number]

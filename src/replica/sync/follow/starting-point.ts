@@ -1,7 +1,7 @@
 /**
- * Finds a replica's starting point. An empty store adopts the feed's generation, and either the given genesis
- * or the base that the generation names. An existing store is checked against its feed, and the feed machine
- * is restored to the stored position.
+ * Determines where a replica starts applying the feed. An empty store is initialised from the feed's
+ * generation record, at the given genesis or at the start block that the record names. An existing store is
+ * validated against its feed, and the fork-choice state is restored at the stored position.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { hashText } from '#chain/codec/rlp-fields.ts'
@@ -25,11 +25,11 @@ import { decodeFeedProgress, encodeFeedProgress } from '#store/progress/feed-pro
 import { SideShelf } from '#replica/sync/side-chain/side-shelf.ts'
 import { branchesAt, planIn, type SwitchPlan } from '#store/progress/switch-plan.ts'
 
-/** Where the store stands when applying begins. */
+/** The state of the store when sync starts. */
 export interface StartingPoint {
   readonly machine: FeedMachine
   readonly shelf: SideShelf
-  /** Next to read. */
+  /** The next feed position to read. */
   readonly position: number
   readonly decidedAt: number
   readonly sequence: number
@@ -37,12 +37,16 @@ export interface StartingPoint {
   readonly historyFrom: number
   /** The last block whose logs are in the index. */
   readonly indexed: number
-  /** The plan of an unfinished switch. */
+  /** The plan of an unfinished multi-transaction commit. */
   readonly plan?: SwitchPlan | undefined
 }
 
-/** Waits for the first record of a feed that is still empty.
- *  @throws Fault replica/foreign-genesis, feed/replaced, feed/too-old, feed/foreign, store/foreign */
+/**
+ * Initialises the store if it is empty, checks that it belongs to this feed, and returns its starting point.
+ * If the feed is still empty, waits for its first record.
+ *
+ * @throws Fault replica/foreign-genesis, feed/replaced, feed/too-old, feed/foreign, store/foreign
+ */
 export async function startingPointOf(
   store: Store,
   genesis: Genesis | undefined,
@@ -57,8 +61,8 @@ export async function startingPointOf(
 }
 
 /**
- * Begins an empty store at a member's join point, if the feed has dropped its beginning. A whole feed is read
- * from its beginning, because that gives all blocks too.
+ * Initialises an empty store at another member's join point if the feed has been trimmed. An untrimmed feed
+ * is read from its start instead, because that also yields all blocks.
  * @throws Fault copy/no-source, feed/foreign
  */
 export async function joinTrimmed(
@@ -71,11 +75,14 @@ export async function joinTrimmed(
   if (first === 0) return
   const point = await fetch(first, signal)
   if (point.identity.feed !== (await feed.identity()))
-    throw new Fault('feed/foreign', 'the replica of --state-from follows another feed: check both addresses')
+    throw new Fault(
+      'feed/foreign',
+      'the replica at --state-from follows a different feed: check both addresses',
+    )
   store.initialise(point.identity, point)
 }
 
-/** The starting point of an existing store that matches its feed. */
+/** Reads the starting point from an initialised store, without checking it against the feed. */
 export function standingIn(store: Store): StartingPoint {
   return inSnapshot(store, restore)
 }
@@ -94,13 +101,13 @@ async function makeStore(
   if (first > 0) {
     throw new Fault(
       'feed/too-old',
-      `the feed begins at position ${first}: its beginning is gone, and this store is empty. Start it with --snapshots, or beside a running node name a replica with the whole state (--state-from)`,
+      `store is empty and the feed has been trimmed to position ${first}. Start with --snapshots or, on an attached feed, name a replica with the full state (--state-from)`,
       { first },
     )
   }
   for await (const records of log.tail(0, signal)) {
     const [beginning] = records
-    assert(beginning !== undefined, 'a tail gives records')
+    assert(beginning !== undefined, 'tail yields non-empty batches')
     const machine = createFeedMachine()
     const [effect] = machine.step(0, decodeRecord(beginning.bytes))
     assert(effect?.kind === 'adopted', 'the first record of a feed is adopted')
@@ -109,7 +116,7 @@ async function makeStore(
     const lastDigest = keccak256(beginning.bytes)
     const state = encodeFeedProgress({ decidedAt: 0, lastDigest, machine: machine.encode() })
     const heads = machine.heads()
-    assert(heads !== undefined, 'a feed has heads from its generation on')
+    assert(heads !== undefined, 'a feed has heads after its generation record')
     store.commit((writer) => {
       writer.setMarks({ safe: heads.safe, finalized: heads.finalized, verified: heads.head })
       writer.setMachine(1, state)
@@ -147,7 +154,7 @@ function initialise(
   if (genesis === undefined)
     throw new Fault(
       'replica/genesis-needed',
-      `the feed begins at the genesis of chain ${chainId}, whose state is not on it: give the genesis file that the masters use (--genesis)`,
+      `feed starts at the genesis of chain ${chainId} but does not contain its state: pass the genesis file that the masters use (--genesis)`,
       { chainId: String(chainId) },
     )
   matchGenesis(generation, genesis)
@@ -159,32 +166,35 @@ function matchGenesis(generation: Generation, genesis: Genesis): void {
   if (generation.chainId === genesis.config.chainId && generation.baseStateRoot === root) return
   throw new Fault(
     'replica/foreign-genesis',
-    `the feed is of chain ${generation.chainId} with genesis state ${generation.baseStateRoot}; the genesis file says chain ${genesis.config.chainId} with ${root}. Give the file that the masters use`,
+    `feed has chain ID ${generation.chainId} and genesis state root ${generation.baseStateRoot}, but the genesis file has chain ID ${genesis.config.chainId} and root ${root}. Pass the file that the masters use`,
     { feedChainId: String(generation.chainId), fileChainId: String(genesis.config.chainId) },
   )
 }
 
-/** The feed is the one that the store was made from. @throws Fault replica/foreign-genesis, feed/replaced, feed/too-old */
+/**
+ * Checks that the store was created from this feed and can continue on it.
+ * @throws Fault replica/foreign-genesis, feed/replaced, feed/too-old
+ */
 export async function matchFeed(store: Store, genesis: Genesis | undefined, log: RecordLog): Promise<void> {
   const identity = store.identity()
-  assert(identity !== undefined, 'the store has been made')
+  assert(identity !== undefined, 'the store is initialised')
   if (genesis !== undefined && identity.chainId !== genesis.config.chainId) {
     throw new Fault(
       'replica/foreign-genesis',
-      `the store is of chain ${identity.chainId}, the genesis file of chain ${genesis.config.chainId}: one of the two is the wrong one`,
+      `store has chain ID ${identity.chainId}, but the genesis file has chain ID ${genesis.config.chainId}: use a matching store and genesis file`,
     )
   }
   const snapshot = store.snapshot()
   const { position } = snapshot
   const stored = snapshot.machine()
   snapshot.release()
-  assert(stored !== undefined, 'a store is filled from its feed')
+  assert(stored !== undefined, 'an initialised store has fork-choice state')
   const feed = await log.identity()
   const { first, next } = await log.bounds()
   if (first > position) {
     throw new Fault(
       'feed/too-old',
-      `the store has read the feed to ${position}, which now begins at ${first}: remove the store's folder and start from a newer copy, or start with --snapshots`,
+      `store is at feed position ${position}, but the feed has been trimmed to ${first}: delete the store's directory and start from a newer copy, or start with --snapshots`,
       { first, position },
     )
   }
@@ -192,12 +202,12 @@ export async function matchFeed(store: Store, genesis: Genesis | undefined, log:
   if (feed === identity.feed && next >= position && (await isLast(log, first, position, lastDigest))) return
   throw new Fault(
     'feed/replaced',
-    `the feed is not the one that this store was made from (${identity.feed}, read to ${position}): check --feed and --generation. If they are right, remove the store's folder to fill it again`,
+    `store was created from a different feed (${identity.feed}, read to position ${position}): check --feed and --generation. If they are correct, delete the store's directory to resync`,
     { feed, next, position },
   )
 }
 
-/** Checks that the feed has the last taken record at the same position, unless it was trimmed. */
+/** Checks that the feed still has the last applied record at the same position, unless it was trimmed. */
 async function isLast(log: RecordLog, first: number, position: number, digest: Uint8Array): Promise<boolean> {
   if (position - 1 < first) return true
   const [record] = await log.read(position - 1, { maxBytes: 1 })
@@ -206,7 +216,7 @@ async function isLast(log: RecordLog, first: number, position: number, digest: U
 
 function restore(snapshot: Snapshot): StartingPoint {
   const stored = snapshot.machine()
-  assert(stored !== undefined, 'a store is filled from its feed')
+  assert(stored !== undefined, 'an initialised store has fork-choice state')
   const { decidedAt, machine: bytes } = decodeFeedProgress(stored)
   const plan = planIn(snapshot)
   const machine = restoreFeedMachine(bytes, canonicalOf(snapshot, plan))
@@ -216,13 +226,16 @@ function restore(snapshot: Snapshot): StartingPoint {
   return { machine, shelf, position, decidedAt, sequence, heads, historyFrom, indexed, plan }
 }
 
-/** The machine's chain. During a switch, this is the chain after the switch. */
+/**
+ * Returns the canonical chain as fork choice sees it. During a multi-transaction commit, this is the
+ * resulting chain.
+ */
 function canonicalOf(snapshot: Snapshot, plan: SwitchPlan | undefined): BlockRef[] {
   const { head, finalized } = snapshot.heads
   const kept = plan === undefined ? head.number : branchesAt(plan)
   const added = plan?.apply ?? []
   const from = Math.max(0, rememberedFrom(finalized.number, kept + added.length))
-  // Not `hashAt`: a store that began at a join point has only the hashes of the older blocks.
+  // Not `hashAt`: a store that started at a join point has only the hashes of the older blocks.
   const state = snapshot.stateAt(head.number)
   const hash = new Uint8Array(32)
   const canonical: BlockRef[] = []

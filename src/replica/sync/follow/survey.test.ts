@@ -3,7 +3,7 @@ import test from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { createThinning, type SettledBlock } from './survey.ts'
 
-test('a survey of a day of 200 ms blocks looks at each entry only a few times', () => {
+test('thinning a day of 200 ms blocks visits each entry only a few times', () => {
   const [thin, blocks] = [createThinning(undefined), 432_000]
   let settled: SettledBlock[] = []
   let looks = 0

@@ -1,6 +1,7 @@
 /**
- * Runs the feed machine alone over a range of the feed, to learn which blocks are final. It finds the
- * positions at which the head was a block that was never undone later. Frames are not decoded.
+ * First pass of catch-up: runs only fork choice over a range of the feed, to find out which blocks are
+ * finalized. It records the positions at which the head was a block that was never undone later. Frames are
+ * not decoded.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -10,17 +11,20 @@ import { type Restart, restartAfter } from '#replica/sync/commit/restart.ts'
 import type { StartingPoint } from './starting-point.ts'
 import { readTo } from '#replica/sync/read-ahead/read-to.ts'
 
-/** After the record at `position`, `block` is the head, and it stays on the chain. */
+/** After the record at `position`, `block` is the head, and it stays canonical. */
 export interface SettledBlock {
   readonly position: number
   readonly block: BlockRef
 }
 
 export interface SurveyOptions {
-  /** One past the last position to look at. */
+  /** One past the last position to scan. */
   readonly end: number
   readonly horizonBlocks: number
-  /** A block that must be reached in any case, because it was final when an earlier catch-up to it began. */
+  /**
+   * The target of an interrupted catch-up. It must be reached in any case, because it was finalized when that
+   * run started.
+   */
   readonly begun: number | undefined
 }
 
@@ -30,11 +34,14 @@ const THINNED_FROM = 2 * RECENT_KEPT
 const THINNED_BLOCKS = 64
 
 export interface Survey {
-  /** Ascending; the last is at or below both the floor and head − horizon. */
+  /**
+   * In ascending order. The last is at or below both fork choice's floor and the head minus the state history
+   * window.
+   */
   readonly settled: readonly SettledBlock[]
-  /** The last record that took away a block which the store has. */
+  /** Position of the last record that undid a block which the store has. */
   readonly undoneAt: number | undefined
-  /** The last rebase. The store begins again there, and `settled` follows it. */
+  /** The last `rebase` record. The store is reset there, and `finalized` lists only later blocks. */
   readonly restart: Restart | undefined
 }
 
@@ -60,14 +67,14 @@ export async function surveyFeed(
         const lowest = effect.undo.at(-1)
         if (lowest !== undefined && lowest.number <= head.number) undoneAt = record.position
         if (lowest !== undefined) while ((settled.at(-1)?.block.number ?? -1) >= lowest.number) settled.pop()
-        // Of two moves in one record the second counts.
+        // If one record moves the head twice, the second move counts.
         if (settled.at(-1)?.position === record.position) settled.pop()
         settled.push({ position: record.position, block: effect.to })
       }
       settled = thin(settled)
     }
   const heads = machine.heads()
-  assert(heads !== undefined, 'a survey begins after the generation record')
+  assert(heads !== undefined, 'a scan starts after the generation record')
   const limit = Math.max(Math.min(heads.floor.number, heads.head.number - horizonBlocks), begun ?? 0)
   return { settled: settled.filter(({ block }) => block.number <= limit), undoneAt, restart }
 }

@@ -1,7 +1,10 @@
 /**
- * Makes the applier's transactions, and knows the heads that the store has. A switch is one transaction,
- * together with the machine's state and the position. A switch that is too large for that is first written as
- * a plan (switch-plan.ts), and then made in several transactions. A failed transaction can be retried.
+ * Writes the applier's transactions, and tracks the heads that are in the store. A head change is one
+ * transaction, together with the fork-choice state and the feed position. One that is too large for that is
+ * first stored as a plan (switch-plan.ts) and then carried out in several transactions. A failed transaction
+ * can be retried.
+ *
+ * The undoing and applying of blocks is in src/replica/sync/reorg/.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, isProven, type Level } from '#chain/block/frame.ts'
@@ -48,15 +51,15 @@ export interface SwitchWriterParts {
 
 /** How far the applier has read the feed. */
 interface Read {
-  /** Next to read. */
+  /** The next position to read. */
   readonly position: number
   readonly decidedAt: number
   readonly lastRecord: Uint8Array | undefined
 }
 
-/** A switch that is in the store. */
+/** A committed head change. */
 export interface Made {
-  readonly kind: 'made'
+  readonly kind: 'committed'
   readonly from: BlockRef
   readonly heads: Heads
 }
@@ -78,7 +81,7 @@ export class SwitchWriter {
   #heads: Heads
   /** The position at which the heads in the store were decided. */
   #servedAt: number
-  /** The switch that is made in part. */
+  /** The plan of a partly committed head change. */
   #plan: SwitchPlan | undefined
 
   constructor(options: SwitchWriterOptions, parts: SwitchWriterParts, standing: StartingPoint) {
@@ -98,12 +101,18 @@ export class SwitchWriter {
   hasPlan(): boolean {
     return this.#plan !== undefined
   }
-  /** Half of a transaction at most, so that the next block still fits. A plan would stop serving. */
+  /**
+   * Returns the row count at which the applier should commit: at most half a transaction, so that the next
+   * block still fits. Falling back to a plan would stop serving.
+   */
   gatheredRowsMax(): number {
     return Math.min(BATCHED_ROWS_MAX, this.#rowsMax() / 2)
   }
 
-  /** After `planned`, the caller must call `finishPlan`. After `wrongRoot`, the store is unchanged. */
+  /**
+   * Commits a head change, or stores its plan if it is too large. After `planned`, the caller must call
+   * `finishPlan`. After `wrongRoot`, the store is unchanged.
+   */
   write(pending: PendingSwitch, read: Read): Outcome {
     try {
       return this.#writeAtOnce(pending, read)
@@ -116,7 +125,7 @@ export class SwitchWriter {
     }
   }
 
-  /** Makes the planned switch to its end. Undefined if there is none. */
+  /** Carries out the planned head change to its end. Returns undefined if there is no plan. */
   finishPlan(decidedAt: number): Made | undefined {
     while (this.#plan !== undefined) {
       let plan = this.#plan
@@ -142,7 +151,8 @@ export class SwitchWriter {
 
   commit(change: (writer: StoreWriter) => void): void {
     const startedMs = this.#parts.clock.nowMs()
-    // Before the commit: a reader that sees an older sequence in its snapshot knows that a newer one may be there (architecture §3).
+    // Raise the sequence before the commit, so that a reader whose snapshot has an older one can detect that
+    // a newer one may exist.
     this.#parts.board.setSequence(this.#sequence + 1)
     this.#sequence = this.#parts.store.commit(change)
     this.#parts.metrics.commitDuration.observe((this.#parts.clock.nowMs() - startedMs) / 1_000)
@@ -169,13 +179,14 @@ export class SwitchWriter {
   }
 
   /**
-   * The first of several transactions writes everything but the switch. After it the switch always completes.
+   * Writes the first of several transactions: everything except the undoing and applying of blocks. After it,
+   * the head change always completes.
    */
   #writePlan(pending: PendingSwitch, read: Read): void {
     const { safe, finalized } = this.#decidedHeads()
     const plan = { ...pending.blocks(), from: this.#heads, decidedAt: this.#servedAt }
     const gone = pending.goneBefore()
-    this.#parts.log.info('a switch is too large for one transaction: nothing is served until it is made', {
+    this.#parts.log.info('head change is too large for one transaction: not serving until it is committed', {
       undo: plan.undo.length,
       apply: plan.apply.length,
     })
@@ -190,7 +201,7 @@ export class SwitchWriter {
   }
 
   #writeFeedState(writer: StoreWriter, { position, decidedAt, lastRecord }: Read): void {
-    if (lastRecord === undefined) return // set once any record was taken
+    if (lastRecord === undefined) return // set once any record has been processed
     const state = { decidedAt, lastDigest: keccak256(lastRecord), machine: this.#machine.encode() }
     writer.setMachine(position, encodeFeedProgress(state))
   }
@@ -201,7 +212,7 @@ export class SwitchWriter {
     const parts = { compress: this.#parts.compress, isProven: isEnough, frameOf }
     const made = switchBlocks(writer, blocks, this.#heads.verified, this.#rowsMax(), parts)
     const { head } = this.#decidedHeads()
-    assert(!made.isDone || writer.head().hash === head.hash, 'the store follows the machine')
+    assert(!made.isDone || writer.head().hash === head.hash, "the store's head matches fork choice")
     return made
   }
 
@@ -209,12 +220,12 @@ export class SwitchWriter {
     const from = this.#heads.head
     this.#heads = heads
     this.#servedAt = decidedAt
-    return { kind: 'made', from, heads }
+    return { kind: 'committed', from, heads }
   }
 
   #decidedHeads(): FeedHeads {
     const heads = this.#machine.heads()
-    assert(heads !== undefined, 'a switch is made after the generation record')
+    assert(heads !== undefined, 'a head change comes after the generation record')
     return heads
   }
 }

@@ -5,11 +5,11 @@ import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { stored } from '#store/testing/stored.ts'
 import { readAhead, type ReaderNews } from './reader.ts'
 
-/** Each is a message of its own. */
+/** Large enough that each record is a message of its own. */
 const RECORD_BYTES = 600_000
 const RECORDS = 9
 
-test('what was sent and not taken stays under its limit and one message; it goes on as that is taken', async () => {
+test('readAhead keeps unacknowledged bytes under its limit plus one message, and resumes on acknowledgement', async () => {
   const feed = createMemoryRecordLog()
   await feed.append(Array.from({ length: RECORDS }, () => new Uint8Array(RECORD_BYTES)))
   const sent: ReaderNews[] = []
@@ -28,7 +28,7 @@ test('what was sent and not taken stays under its limit and one message; it goes
   const parts = { feed, compress: stored, box }
   const done = readAhead(stretch, parts, new AbortController().signal)
   for (let of = 0; of < RECORDS; of++) {
-    // All that can happen without an order has happened: the feed is memory.
+    // The feed is in memory, so after these turns the reader can only be waiting for an acknowledgement.
     for (let turn = 0; turn < 50; turn++) await setImmediate()
     assert.equal(sent.length, Math.min(RECORDS, of + 2))
     taken({ takenBytes: sent[of]?.bytes ?? 0 })

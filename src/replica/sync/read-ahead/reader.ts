@@ -1,9 +1,10 @@
 /**
- * Reads a range of the feed in its own thread, ahead of an applier that is catching up. It decompresses and
- * checks frames and turns them into rows. That is half of the work, and the applier only writes. The reader
- * sends records to a mailbox in order, and pauses while the unconsumed bytes exceed a limit. It decides
- * nothing and keeps no state. If it fails, a new reader (restarted.ts) or the applier itself continues after
- * the last delivered record.
+ * Read-ahead for catch-up: a worker thread reads a range of the feed, decompresses and verifies frames, and
+ * converts them to rows. That is half of the work, and leaves only the writing to the applier.
+ *
+ * The reader posts records in order, and pauses while the unconsumed bytes exceed a limit (backpressure). It
+ * makes no decisions and keeps no state. If it fails, a new reader (restarted.ts) or the applier itself
+ * continues after the last delivered record.
  */
 import type { Compress } from '#io/compress.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
@@ -16,7 +17,7 @@ import { readTo } from './read-to.ts'
 const RUN_READ_BYTES = 1_000_000
 /** Size of one message. It may be exceeded by one record. */
 const MESSAGE_BYTES = 512 * 1024
-/** Smaller arrays are copied: that costs less than handing them over. */
+/** Smaller arrays are copied, which costs less than transferring them. */
 const HANDED_OVER_BYTES_MIN = 4_096
 
 export interface ReaderNews {
@@ -29,7 +30,11 @@ export interface ReaderOrder {
   readonly takenBytes: number
 }
 
-/** In the reader's thread: until the stretch is read or the signal is aborted. @throws what the feed throws */
+/**
+ * Reads `range` in the reader's thread and posts its records, with verified frames, to the applier. Returns
+ * at the end of the range or when the signal is aborted.
+ * @throws whatever the feed throws
+ */
 export async function readAhead(
   stretch: Stretch,
   parts: {
@@ -76,7 +81,10 @@ async function* recordsOf(
     yield* readTo(feed, at, Math.min(end, at + runRecords), signal, RUN_READ_BYTES)
 }
 
-/** Several readers of a stretch as one: each has its share. */
+/**
+ * Merges several readers of one range into one. They are read round-robin, `runRecords` records from each,
+ * which restores feed order.
+ */
 export function inTurn(readers: readonly Reader[], runRecords: number): Reader {
   let taken = 0
   return {
@@ -98,7 +106,8 @@ function* messagesOf(
   let gathered: ReadyRecord[] = []
   let bytes = 0
   for (const [i, record] of records.entries()) {
-    // A copy: a piece of the feed is one buffer, which would be copied whole with each of its records.
+    // Copy the bytes: a batch from the feed shares one buffer, which would be cloned in full with each
+    // record.
     const one = ready({ ...record, bytes: record.bytes.slice() })
     gathered.push(one)
     bytes += one.bytes.length + (one.frame?.kind === 'good' ? bytesOfRows(one.frame.rows) : 0)
@@ -116,7 +125,13 @@ function buffersIn({ records }: ReaderNews): ArrayBuffer[] {
   ])
 }
 
-/** In the applier's thread, until the signal is aborted. @param ended settles when the other side sends nothing any more */
+/**
+ * Creates the applier's end of a reader thread, which acknowledges each message as it is consumed. It works
+ * until the signal is aborted.
+ *
+ * @param ended settles when the thread sends no more messages
+ * @param end stops the thread
+ */
 export function readerAt(
   box: Mailbox<ReaderOrder, ReaderNews>,
   { ended, end }: { readonly ended: Promise<void>; readonly end: () => Promise<void> },

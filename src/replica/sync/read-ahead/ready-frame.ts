@@ -1,6 +1,6 @@
 /**
- * A checked frame of a final block: the rows that it adds to the store, or the reason why it is bad. Also the
- * interface of a reader thread, which checks frames ahead of the applier.
+ * Prepares a finalized block's frame for a catch-up batch: verifies it and converts it to store rows. Also
+ * defines the interface of the reader threads that do this ahead of the applier.
  */
 import type { Part } from '#chain/part.ts'
 import { Fault } from '#lib/fault.ts'
@@ -16,26 +16,26 @@ export type ReadyFrame =
   | { readonly kind: 'good'; readonly rows: BlockRows }
   | { readonly kind: 'bad'; readonly why: string }
 
-/** A record, with its frame if that is whole and already checked. */
+/** A record, with its prepared frame if the record holds a complete one that a reader has verified. */
 export interface ReadyRecord extends LogRecord {
   readonly frame?: ReadyFrame
 }
 
-/** Reads a stretch of the feed ahead of the applier. */
+/** Reads a range of the feed ahead of the applier. */
 export interface Reader {
-  /** The next records, in the feed's pieces. Undefined once no more will come, for any reason. */
+  /** Returns the next batch of records, or undefined once no more will come, for any reason. */
   next(): Promise<readonly ReadyRecord[] | undefined>
-  /** Ends it, also in the middle. */
+  /** Stops the reader, even before the end of its range. */
   close(): Promise<void>
 }
 
-/** Records from one position to before another, with the checks that the replica wants. */
+/** The feed positions from `from` up to but excluding `end`, with the checks that the replica requires. */
 export interface Stretch extends StoreNeeds {
   readonly from: number
   readonly end: number
   /** The part that the store holds; undefined means `all`. */
   readonly holds?: Part | undefined
-  /** Limit of the bytes that all readers together have read ahead. */
+  /** Limit on the bytes that all readers together may read ahead. */
   readonly aheadBytesMax: number
   /** This reader's index among several. They take turns with runs of `runRecords` records. */
   readonly share?: { readonly index: number; readonly of: number; readonly runRecords: number }
@@ -45,6 +45,7 @@ type Wishes = Pick<Stretch, 'verify' | 'hasHoles' | 'holds'>
 
 export type StartReader = (stretch: Stretch, signal: AbortSignal) => Promise<Reader>
 
+/** Verifies a frame, and returns its store rows or the reason why it is bad. */
 export function readyFrame(
   bytes: Uint8Array,
   named: WholeFrame,
@@ -57,7 +58,7 @@ export function readyFrame(
     : verdict
 }
 
-/** Checks the frame of a record that holds a whole frame. Other records pass unchanged. */
+/** Prepares the frame of a record that holds a complete frame. Other records pass unchanged. */
 export function readyRecord(record: LogRecord, wishes: Wishes, compress: Compress): ReadyRecord {
   const { producer, body } = decoded(record) ?? {}
   if (producer === undefined || body?.kind !== 'framePart' || body.count !== 1) return record
@@ -66,7 +67,7 @@ export function readyRecord(record: LogRecord, wishes: Wishes, compress: Compres
   return { ...record, frame: readyFrame(body.bytes, named, wishes, compress) }
 }
 
-/** Undefined for an unreadable record. The applier reports it when it gets there. */
+/** Returns undefined for an undecodable record. The applier reports it when it reaches it. */
 function decoded({ bytes }: LogRecord): ReturnType<typeof decodeRecord> | undefined {
   try {
     return decodeRecord(bytes)

@@ -1,6 +1,6 @@
 /**
- * The records of a stretch of the feed, one by one and once. They come from a reader ahead of the applier as long as there is one, then
- * the applier's own thread.
+ * Delivers the records of a feed range to catch-up, in order and exactly once. They come from a read-ahead
+ * thread while there is one, and after that are read on the applier's own thread.
  */
 import { assert } from '#lib/assert.ts'
 import type { Logger } from '#io/logger.ts'
@@ -32,22 +32,22 @@ export class ReadyRecords {
     this.#next = stretch.from
   }
 
-  /** Position of the record that comes next. */
+  /** Returns the position of the next record. */
   position(): number {
     return this.#next
   }
 
-  /** A record that is here already. */
+  /** Returns the next record if it is already buffered. */
   take(): ReadyRecord | undefined {
     const record = this.#piece[this.#taken]
     if (record === undefined) return undefined
-    assert(record.position === this.#next, 'records come in order, each once')
+    assert(record.position === this.#next, 'records arrive in order, exactly once')
     this.#taken++
     this.#next++
     return record
   }
 
-  /** The next one, waiting for it; undefined after the last, or if the signal is aborted. */
+  /** Waits for the next record. Returns undefined after the last one, or if the signal is aborted. */
   async wait(): Promise<ReadyRecord | undefined> {
     while (this.#taken === this.#piece.length) {
       if (this.#signal.aborted || this.#next >= this.#stretch.end) return undefined
@@ -68,7 +68,7 @@ export class ReadyRecords {
     if (this.#reader !== undefined) {
       const piece = await this.#reader.next()
       if (piece !== undefined || this.#signal.aborted) return piece
-      this.#log.warn('the thread that reads ahead has ended: the applier continues without reader threads', {
+      this.#log.warn('read-ahead thread stopped: continuing catch-up without reader threads', {
         position: this.#next,
       })
       await this.#reader.close()

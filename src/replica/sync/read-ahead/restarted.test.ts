@@ -17,7 +17,7 @@ async function feedOf(records: number) {
   return feed
 }
 
-/** Time passes only while a task sleeps, and while a reader is asked, so much each time. */
+/** Creates a clock that advances only while a task sleeps, and by a fixed time for each call to a reader. */
 function hastyClock(askedMs = 0) {
   let nowMs = 0
   const sleeps: number[] = []
@@ -41,7 +41,7 @@ async function positionsOf(reader: Reader): Promise<number[]> {
   }
 }
 
-/** Each attempt ends after so many messages of a reader; those after them go to the end. */
+/** Starts readers that die after the numbers of messages in `deaths`. Later attempts run to the end. */
 function dyingAfter(feed: Awaited<ReturnType<typeof feedOf>>, deaths: readonly number[], readers: number) {
   let attempt = 0
   const from: number[] = []
@@ -53,7 +53,7 @@ function dyingAfter(feed: Awaited<ReturnType<typeof feedOf>>, deaths: readonly n
   return { start, from }
 }
 
-test('wherever reading ahead ends and begins again, every record of the stretch is given once and in order', async () => {
+test('withRestarts delivers every record once and in order, wherever a reader dies', async () => {
   const story = fc.record({
     records: fc.integer({ min: 1, max: 40 }),
     from: fc.nat(20),
@@ -88,7 +88,7 @@ test('wherever reading ahead ends and begins again, every record of the stretch 
   )
 })
 
-test('after the last try nothing comes any more, and a steady reader has all tries again', async () => {
+test('withRestarts gives up after the last attempt, and resets the count after a stable run', async () => {
   const stretch = { from: 0, end: 200, verify: 'digest', hasHoles: false, aheadBytesMax: 1_000 } as const
   const always = Array.from({ length: 100 }, () => 1)
   for (const [askedMs, isGivenUp] of [
@@ -99,16 +99,19 @@ test('after the last try nothing comes any more, and a steady reader has all tri
     const { clock, sleeps } = hastyClock(askedMs)
     const said: unknown[] = []
     const log = { ...silent, warn: (_: string, fields?: object) => void said.push(fields) }
-    const reader = await restarted(start, { clock, log, why: () => 'the feed is away' })(stretch, signal)
+    const reader = await restarted(start, { clock, log, why: () => 'the feed is unreachable' })(
+      stretch,
+      signal,
+    )
     const positions = await positionsOf(reader)
     assert.equal(positions.length < stretch.end, isGivenUp)
     if (isGivenUp) assert.equal(from.length, 1 + RESTARTS_MAX)
     else assert.ok(sleeps.length > RESTARTS_MAX && sleeps.every((ms) => ms === 100), String(sleeps))
-    assert.deepEqual(said[0], { position: 3, reason: 'the feed is away', pauseMs: 100 })
+    assert.deepEqual(said[0], { position: 3, reason: 'the feed is unreachable', pauseMs: 100 })
   }
 })
 
-test('one that is closed or whose work is not wanted any more does not begin again', async () => {
+test('withRestarts does not restart a reader that was closed or aborted', async () => {
   const stretch = { from: 0, end: 9, verify: 'digest', hasHoles: false, aheadBytesMax: 1_000 } as const
   const feed = await feedOf(stretch.end)
   const closed = dyingAfter(feed, [1], 1)

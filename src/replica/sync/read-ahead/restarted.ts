@@ -1,8 +1,8 @@
 /**
- * Restarts a reader that ends early, because its link to the feed was lost or one of its threads failed. The
- * new reader starts after the last delivered record, so none is delivered twice. Records that were sent but
+ * Restarts a read-ahead reader that stops early because it lost the feed or one of its threads failed. The
+ * new reader starts after the last delivered record, so none is delivered twice; records that were sent but
  * not delivered are read again. The applier waits meanwhile, because it is slower alone. After several
- * attempts without a steady run between them, reading ahead ends.
+ * attempts without a stable run in between, read-ahead is abandoned.
  */
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -18,10 +18,14 @@ const STEADY_MS = 30_000
 export interface RestartParts {
   readonly clock: Clock
   readonly log: Logger
-  /** Why the last reader ended. */
+  /** Returns why the last reader stopped. */
   readonly why?: () => string | undefined
 }
 
+/**
+ * Wraps `start` so that a reader that stops before the end of its range is restarted, with exponential
+ * backoff. After the last attempt, `next` returns undefined.
+ */
 export function restarted(start: StartReader, { clock, log, why }: RestartParts): StartReader {
   return async (stretch, signal) => {
     let reader = await start(stretch, signal)
@@ -29,14 +33,14 @@ export function restarted(start: StartReader, { clock, log, why }: RestartParts)
     let next = stretch.from
     let tries = 0
     let isClosed = false
-    /** False if it is given up. */
+    /** Restarts the reader. Returns false if it gives up. */
     const again = async (): Promise<boolean> => {
       if (clock.nowMs() - startedMs >= STEADY_MS) tries = 0
       if (tries === RESTARTS_MAX) return false
       const pauseMs = PAUSE_MS_FIRST * 2 ** tries++
-      log.warn('reading ahead has ended and begins again', { position: next, reason: why?.(), pauseMs })
+      log.warn('read-ahead stopped early: restarting it', { position: next, reason: why?.(), pauseMs })
       await reader.close()
-      await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: nothing comes any more
+      await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: no more records follow
       if (signal.aborted || isClosed) return false
       reader = await start({ ...stretch, from: next }, signal)
       startedMs = clock.nowMs()

@@ -10,8 +10,8 @@ const roomWith = (...uses: readonly Omit<MemoryUse, 'source'>[]): number[] => {
   return [batchBytesMax, aheadBytesMax].map((bytes) => bytes / MB)
 }
 
-test('a catch-up holds three tenths of what is free, two of them for its batch, and never more or less than its limits say', () => {
-  // The reserve of a limit is 15 %.
+test('catchUpBudget uses 30 % of free memory, two thirds of it for the batch, within fixed bounds', () => {
+  // 15 % of a memory limit is held in reserve.
   assert.deepEqual(roomWith({ limitBytes: 1_000 * MB, usedBytes: 350 * MB }), [100, 50])
   assert.deepEqual(roomWith({ limitBytes: 512 * MB, usedBytes: 511 * MB }), [32, 16])
   assert.deepEqual(roomWith({ limitBytes: 64_000 * MB, usedBytes: 0 }), [192, 256])

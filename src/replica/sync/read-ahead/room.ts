@@ -1,4 +1,4 @@
-/** How much a store that catches up may hold at once, given the available memory. */
+/** The memory budget of catch-up: divides a share of the free memory between the batch and read-ahead. */
 import { freeBytes } from '#io/memory-guard.ts'
 import type { Memory } from '#io/memory.ts'
 
@@ -6,9 +6,9 @@ import type { Memory } from '#io/memory.ts'
 const FREE_MEMORY_PERCENT = 30
 
 export interface CatchUpRoom {
-  /** Changes of one batch. */
+  /** Limit on the bytes of changes in one batch. */
   readonly batchBytesMax: number
-  /** Limit of the bytes that all readers together have read ahead. */
+  /** Limit on the bytes that all readers together may read ahead. */
   readonly aheadBytesMax: number
 }
 

@@ -1,8 +1,10 @@
 /**
- * Holds data beside the chain: whole frames that are not canonical, and parts of incomplete frames. For a
- * frame that failed its checks it holds the reason. New data stays in memory until a commit writes it in the
- * same transaction as the position. So a restart finds exactly the data that the feed machine expects. A
- * failed transaction leaves the shelf unchanged, and can be retried.
+ * The side-chain store: holds complete frames that are not canonical, the parts of incomplete frames, and the
+ * reason for each frame that failed verification.
+ *
+ * New data stays in memory until a commit writes it in the same transaction as the feed position, so a
+ * restart finds exactly the data that fork choice expects. A failed transaction leaves the side-chain store
+ * unchanged and can be retried.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -10,7 +12,7 @@ import { assert } from '#lib/assert.ts'
 import { concatBytes, fromHex, fromUtf8, utf8 } from '#lib/bytes.ts'
 import { voidRemoved } from '#store/progress/removed-blocks.ts'
 
-/** Where rows can be read: a snapshot or a transaction. */
+/** Reads side-chain rows from a snapshot or a transaction. */
 interface SideReader {
   side(key: Uint8Array): Uint8Array | undefined
 }
@@ -21,7 +23,7 @@ interface SideWriter extends SideReader {
 
 interface Unfinished {
   readonly parts: Uint8Array[]
-  /** How many of them are stored. */
+  /** How many of the parts are already stored. */
   stored: number
 }
 
@@ -31,12 +33,14 @@ export class SideShelf {
   readonly #unfinished = new Map<string, Unfinished>()
   /** Stored rows that are no longer needed. */
   #stale: Uint8Array[] = []
-  /** Of fences since the last commit. */
+  /** The lowest block number that a fence has voided since the last commit. */
   #voidFrom: number | undefined
   #newBytes = 0
 
-  /** @param beside blocks beside the chain that the stored machine knows
-   *  @param unfinished producer → how many parts of its unfinished frame it has seen */
+  /**
+   * @param sideHashes the non-canonical blocks in the stored fork-choice state
+   * @param unfinished for each producer, how many parts of its incomplete frame fork choice has seen
+   */
   constructor(reader: SideReader, beside: readonly BlockHash[], unfinished: ReadonlyMap<string, number>) {
     for (const hash of beside) {
       const why = reader.side(refusalKey(hash))
@@ -45,7 +49,7 @@ export class SideShelf {
     for (const [producer, stored] of unfinished) {
       const parts = Array.from({ length: stored }, (_, index) => {
         const bytes = reader.side(partKey(producer, index))
-        assert(bytes !== undefined, 'the parts that the machine has seen are stored with it')
+        assert(bytes !== undefined, 'the parts that fork choice has seen are stored with its state')
         return Uint8Array.from(bytes)
       })
       this.#unfinished.set(producer, { parts, stored })
@@ -65,7 +69,7 @@ export class SideShelf {
     for (const part of parts.slice(stored)) this.#newBytes -= part.length
     this.#unfinished.delete(producer)
   }
-  /** Joins the kept parts of a producer, and removes them from the shelf. */
+  /** Removes a producer's buffered parts and returns them concatenated. */
   takeParts(producer: string): Uint8Array {
     const parts = this.#unfinished.get(producer)?.parts ?? []
     this.dropParts(producer)
@@ -76,7 +80,10 @@ export class SideShelf {
     this.#frames.set(hash, encoded)
     this.#newBytes += encoded.length
   }
-  /** In place of a frame that failed its checks. A reason lasts as long as the block stands beside the chain, through restarts. */
+  /**
+   * Records why a frame failed verification, in place of the frame. The reason survives restarts for as long
+   * as the block stays in the side-chain store.
+   */
   refuse(hash: BlockHash, why: string): void {
     this.#refused.set(hash, why)
   }
@@ -90,12 +97,15 @@ export class SideShelf {
     return this.#frames.get(hash) ?? reader.side(fromHex(hash))
   }
 
-  /** The frame of a block that is canonical now: its bytes are not needed again. It is in `gone` of the next commit. */
+  /**
+   * Releases the frame of a block that has become canonical. The block must be in `obsolete` of the next
+   * `write`.
+   */
   forget(hash: BlockHash): void {
     this.#frames.delete(hash)
   }
 
-  /** Removes void frames. New frames of the same blocks may come before the next commit. */
+  /** Removes void frames. New frames for the same blocks may arrive before the next commit. */
   discard(blocks: readonly BlockRef[], from: number): void {
     this.#voidFrom = Math.min(from, this.#voidFrom ?? from)
     for (const { hash } of blocks) {
@@ -105,14 +115,14 @@ export class SideShelf {
     }
   }
 
-  /** Bytes that came since the last commit. */
+  /** Returns the number of bytes buffered since the last commit. */
   newBytes(): number {
     return this.#newBytes
   }
 
   /**
-   * Writes everything except the frames in `gone`, which are now canonical or not needed. Call `written`
-   * after the commit.
+   * Writes everything except the frames in `obsolete`, which are now canonical or no longer needed. Call
+   * `written` after the commit.
    */
   write(writer: SideWriter, gone: ReadonlySet<BlockHash>): void {
     if (this.#voidFrom !== undefined) voidRemoved(writer, this.#voidFrom)
@@ -142,7 +152,10 @@ function refusalKey(hash: BlockHash): Uint8Array {
 
 const PRODUCER_BYTES = 16
 
-/** 18 bytes: no hash of a block is that short, and a producer's id may be longer than a key. */
+/**
+ * Builds an 18-byte key, which cannot collide with a block hash. The producer ID is hashed because it may
+ * exceed the key size.
+ */
 function partKey(producer: string, index: number): Uint8Array {
   return concatBytes(keccak256(utf8(producer)).subarray(0, PRODUCER_BYTES), Uint8Array.of(index >> 8, index))
 }

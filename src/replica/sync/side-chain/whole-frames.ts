@@ -1,7 +1,7 @@
 /**
- * The whole frames that came with the feed and are not applied yet. Each is checked once. Frames that came
- * since the last commit stay decoded, so that the next commit need not decode them again. The others are on
- * the shelf.
+ * Holds the complete frames that have arrived on the feed but are not applied yet, and verifies each once.
+ * Frames received since the last commit are cached in decoded form for the next commit. Older ones are read
+ * from the side-chain store.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
@@ -35,7 +35,10 @@ export class WholeFrames {
     this.#parts = parts
   }
 
-  /** Takes the frame whose last part has come. A bad one is logged, and the shelf knows why. */
+  /**
+   * Assembles and verifies a frame whose last part has arrived. A bad frame is logged, and the reason is kept
+   * in the side-chain store.
+   */
   keep(named: WholeFrame): void {
     const { store, compress, log, metrics } = this.#parts
     const { block, producer } = named
@@ -54,16 +57,19 @@ export class WholeFrames {
     this.#shelf.refuse(block.hash, verdict.why)
     metrics.framesRejected.add(1)
     const facts = { code: 'replica/bad-frame', block: describeBlock(block), producer, why: verdict.why }
-    log.error('a frame failed its checks and will not be applied', facts)
+    log.error('frame failed verification and will not be applied', facts)
   }
 
-  /** For a frame above a bad one. Nothing is written during a halt, so keeping such frames would fill the memory. */
+  /**
+   * Rejects a descendant of a bad frame. Nothing is committed during a halt, so keeping such frames would
+   * exhaust memory.
+   */
   skip({ block, producer }: WholeFrame): void {
     this.#shelf.dropParts(producer)
-    this.#shelf.refuse(block.hash, 'it descends from a block that failed them')
+    this.#shelf.refuse(block.hash, 'an ancestor failed verification')
   }
 
-  /** Undefined if it came before the last commit. */
+  /** Returns the cached frame, or undefined if it arrived before the last commit. */
   decoded({ hash }: BlockRef): Frame | undefined {
     return this.#decoded.get(hash)
   }
@@ -72,7 +78,7 @@ export class WholeFrames {
     const decoded = this.decoded(block)
     if (decoded !== undefined) return decoded
     const bytes = this.#shelf.frame(block.hash, writer)
-    assert(bytes !== undefined, 'every whole frame is kept until it is applied or dropped')
+    assert(bytes !== undefined, 'every complete frame is kept until it is applied or dropped')
     return decodeFrame(bytes, this.#parts.compress)
   }
 

@@ -1,6 +1,6 @@
 /**
- * A store that refuses a commit which the board does not show yet: an answer thread would continue with the
- * snapshot before it.
+ * A store wrapper that asserts that the sequence in the shared status is raised before each commit. Otherwise
+ * an RPC thread would keep reading the previous snapshot.
  */
 import { assert } from '#lib/assert.ts'
 import type { Store } from '#store/store.ts'
@@ -10,7 +10,7 @@ export function announcedStore(store: Store, board: Board): Store {
   const check = (): void => {
     const snapshot = store.snapshot()
     snapshot.release()
-    assert(board.sequence() > snapshot.sequence, 'the board is raised before the commit')
+    assert(board.sequence() > snapshot.sequence, 'the shared sequence is raised before the commit')
   }
   return {
     ...store,

@@ -1,4 +1,4 @@
-/** A feed of synthetic blocks, as masters would write it, and a replica's store over it: for tests of the applier. */
+/** Test helpers for the applier: an in-memory feed of synthetic blocks, written as masters would write it. */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, type Level, refOf } from '#chain/block/frame.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -10,7 +10,7 @@ import { encodeFrame, splitFrame } from '#feed/codec/frame.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
 import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
 
-/** Compresses nothing. */
+/** A codec that does not compress. */
 export const stored: Compress = {
   codec: 'stored',
   compress: (raw) => raw,
@@ -33,7 +33,10 @@ export class Feed {
     this.chain = chain
   }
 
-  /** @param living with it, replicas get no first state */
+  /**
+   * Publishes the generation record.
+   * @param startBlock makes it an attached feed, whose replicas start without state
+   */
   async begin(agree = 1, goesBack = false, living?: LivingBase): Promise<void> {
     const { header, config } = this.chain.genesis
     await this.say('m1', {
@@ -66,7 +69,7 @@ export class Feed {
     await this.log.append(records)
   }
 
-  /** A block whose changes depend on `seed`. */
+  /** Builds a block whose state changes depend on `seed`. */
   block(parent: Frame | undefined, extra: string, seed: number, level: Level = 'receipts'): Frame {
     const account = address(1 + (seed % 3))
     const cleared = seed % 8 === 5
@@ -85,7 +88,7 @@ export class Feed {
       logs: [[{ address: address(2), topics: [word(seed % 5)], data: word(seed % 3) }]],
     })
   }
-  /** `length` blocks, each on the one before. */
+  /** Builds a chain of `length` blocks on top of `parent`. */
   branch(parent: Frame | undefined, extra: string, length: number): Frame[] {
     const frames: Frame[] = []
     for (let i = 0; i < length; i++) frames.push(this.block(frames.at(-1) ?? parent, extra, i + 1))
@@ -93,7 +96,7 @@ export class Feed {
   }
 }
 
-/** The records of a frame, in `count` parts. */
+/** Splits a frame into `count` records. */
 export function partsOf(frame: Frame, count = 1): FramePart[] {
   const { header } = frame.block
   const bytes = encodeFrame(frame, stored)
@@ -114,7 +117,7 @@ export function partsOf(frame: Frame, count = 1): FramePart[] {
   }))
 }
 
-/** The same records with one byte changed. */
+/** Returns the same records with one byte changed. */
 export function damaged(parts: readonly FramePart[]): FramePart[] {
   return parts.map((part) => ({ ...part, bytes: part.bytes.map((byte, i) => (i === 40 ? byte ^ 1 : byte)) }))
 }

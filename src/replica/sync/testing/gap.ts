@@ -1,4 +1,4 @@
-/** A feed that began at a block of a running client, and continued at a newer one after a gap. */
+/** A test fixture: an attached feed that skips to a newer start block after a gap. */
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { ValuesBefore } from '#chain/delta/delta.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -6,13 +6,13 @@ import type { RecordBody } from '#feed/records/records.ts'
 import { type ChainBuilder, createChainBuilder } from '#store/testing/frame-builder.ts'
 import { address, Feed, headAt, partsOf, word } from './feed.ts'
 
-/** A living base at the first block of a chain. */
+/** Returns the start block fields for the first block of a chain. */
 function baseOf({ genesis: { header } }: ChainBuilder) {
   const hashesBelow = word(header.number % 256)
   return { base: refOf(header), baseHeader: header.rlp, living: { chainConfig: '{}', hashesBelow } }
 }
 
-/** Blocks that each change one slot, whose values before are known. */
+/** Builds blocks that each change one slot and carry its previous value. */
 function blocks(chain: ChainBuilder, count: number): Frame[] {
   const before: ValuesBefore = {
     ...{ exists: new Uint8Array(), nonces: new Uint8Array(), balances: new Uint8Array() },
@@ -25,8 +25,8 @@ function blocks(chain: ChainBuilder, count: number): Frame[] {
 }
 
 /**
- * A feed of blocks 301 to 304, with frames that no head event named, and, after a gap, 501 to 503.
- * @param beforeGap more records, which follow block 304
+ * Builds a feed with blocks 301 to 304, some frames without a head event, a gap, and blocks 501 to 503.
+ * @param beforeGap extra records to publish after block 304
  */
 export async function feedWithGap(
   beforeGap?: (head: Frame) => readonly RecordBody[],

@@ -1,4 +1,7 @@
-/** Random histories of a feed with two masters, and the rows that they leave in a store. */
+/**
+ * Generates random feed histories with two masters and reorgs, and dumps the resulting store rows for
+ * comparison.
+ */
 import fc from 'fast-check'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
@@ -6,15 +9,18 @@ import type { RecordBody } from '#feed/records/records.ts'
 import { dumpTables } from '#store/testing/dump.ts'
 import { beatAt, Feed, headAt, partsOf } from './feed.ts'
 
-/** A step of a history: the leader goes back `depth` blocks and forward one more. */
+/** One step of a history: the leader undoes `depth` blocks and builds `depth + 1` new ones. */
 export interface Step {
   readonly depth: number
   readonly parts: number
-  /** A second master brings a sibling in two halves around the leader's word; the leader may go over to it, at once or with its next block. */
-  readonly sibling: 'none' | 'beside' | 'followed' | 'followed later'
+  /**
+   * Whether a second master publishes a sibling block, in two parts around the leader's head event. The
+   * leader may ignore it, or follow it at once or with its next block.
+   */
+  readonly sibling: 'none' | 'ignored' | 'followed' | 'followed later'
 }
 
-/** Tells the feed what happens. */
+/** Publishes a history to the feed. */
 export async function tell(feed: Feed, plan: readonly Step[]): Promise<void> {
   await feed.begin()
   const chain: Frame[] = []
@@ -31,18 +37,18 @@ export async function tell(feed: Feed, plan: readonly Step[]): Promise<void> {
     await feed.say('m1', headAt(chain.at(-1) as Frame, chain.at(-7)))
     if (sibling === 'none') continue
     await feed.say('m2', rest, headAt(other), ...partsOf(chain.at(-1) as Frame, 2))
-    if (sibling === 'beside') continue
+    if (sibling === 'ignored') continue
     chain.splice(-1, 1, other)
     if (sibling === 'followed') await feed.say('m1', headAt(other))
   }
 }
-/** Histories of 3 to `maxLength` steps. */
+/** Generates histories of 3 to `maxLength` steps. */
 export const plansOf = (maxLength: number) =>
   fc.array(
     fc.record<Step>({
       depth: fc.constantFrom(0, 0, 0, 1, 2, 4),
       parts: fc.constantFrom(1, 1, 2, 3),
-      sibling: fc.constantFrom('none', 'beside', 'followed', 'followed later'),
+      sibling: fc.constantFrom('none', 'ignored', 'followed', 'followed later'),
     }),
     { minLength: 3, maxLength },
   )

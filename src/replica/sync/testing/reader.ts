@@ -1,6 +1,6 @@
 /**
- * A reader in the applier's own thread, which can be made to die. Messages are cloned and transferred as
- * between two threads.
+ * A read-ahead reader for tests that runs on the applier's own thread and can be made to die. Messages are
+ * cloned and transferred as they are between threads.
  */
 import type { Mailbox } from '#io/mailbox.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
@@ -14,14 +14,14 @@ import {
 import type { Reader, StartReader, Stretch } from '#replica/sync/read-ahead/ready-frame.ts'
 import { stored } from './feed.ts'
 
-/** Few, so that there are many turns. */
+/** Small, so that the readers alternate often. */
 const RUN_RECORDS = 3
 
 export interface ReaderFaults {
-  /** It sends this many messages, and ends. */
+  /** The reader dies after sending this many messages. */
   readonly messagesMax?: number
   readonly aheadBytesMax?: number
-  /** How many share the work. */
+  /** The number of readers that share the work. */
   readonly readers?: number
 }
 

@@ -1,4 +1,4 @@
-/** Consumers of new heads: each gets every header. */
+/** Matcher for `newHeads` subscriptions: every consumer receives every header. */
 import type { Audience } from './lane.ts'
 
 export function createHeaders(): Audience<unknown> {

@@ -1,4 +1,7 @@
-/** Parts of blocks that were read, the newest ones within a limit. A reorganisation needs most of them again. */
+/**
+ * Size-limited cache of the most recently read headers and receipts, as JSON text. A reorg needs most of them
+ * again.
+ */
 export class KeptParts {
   readonly #charactersMax: number
   readonly #texts = new Map<string, string>()
@@ -12,7 +15,10 @@ export class KeptParts {
     return this.#texts.get(key)
   }
 
-  /** The newest text is kept even if it is longer than the limit: an event waits for it. */
+  /**
+   * Inserts a text and evicts the oldest ones. The new text stays even if it exceeds the limit, because an
+   * event is waiting for it.
+   */
   keep(key: string, text: string): void {
     this.#drop(key)
     this.#texts.set(key, text)

@@ -1,40 +1,47 @@
-/** The events of one kind and their consumers, in order. */
+/** Ordered queue of the block events of one subscription kind, together with the consumers of that kind. */
 import type { BlockChange, ServedPlace } from './served-move.ts'
 
-/** `header`: a result of `newHeads`. `receipts`: the result of eth_getBlockReceipts. */
+/**
+ * The data of a block that an event needs: `header` is a `newHeads` result, and `receipts` the result of
+ * `eth_getBlockReceipts`.
+ */
 export type Part = 'header' | 'receipts'
 
 export interface BlockEvent extends BlockChange {
-  /** Number of the move that it belongs to. */
+  /** Sequence number of the head move that caused the event. */
   readonly move: number
   readonly from: ServedPlace
   readonly to: ServedPlace
 }
 
-/** One result for all consumers that want it. */
+/** One result and the consumers that should receive it. */
 export interface Told {
   readonly ids: readonly string[]
   /** JSON text: the `result` of a notification, or one element of a filter's changes. */
   readonly result: string
-  /** Of a log in its block. */
+  /** For a log, its index in the block. */
   readonly logIndex?: number
 }
 
-/** The consumers of a lane by what they want. */
+/** Indexes the consumers of one kind by their criteria, and matches events against them. */
 export interface Audience<Wanted> {
   add(id: string, wanted: Wanted): void
   delete(id: string): void
-  /** @param json the lane's part of the block */
+  /**
+   * Returns the results of an event with their recipients, among the consumers for which `isDue` is true.
+   *
+   * @param json the header or receipts of the event's block
+   */
   tell(event: BlockEvent, json: string, isDue: (id: string) => boolean): readonly Told[]
 }
 
 export class Lane<Wanted> {
-  /** The part of a block that its events need. */
+  /** The part of a block that this queue's events need. */
   readonly part: Part
   readonly #audience: Audience<Wanted>
-  /** Of each consumer, the last move before it was opened. */
+  /** For each consumer, the last move before it was opened. */
   readonly #openedAt = new Map<string, number>()
-  /** The same of the newest consumer. All are due for the events of later moves. */
+  /** That move for the newest consumer. Events of later moves are due for all consumers. */
   #lastOpenedAt = 0
   #events: BlockEvent[] = []
 
@@ -61,14 +68,14 @@ export class Lane<Wanted> {
     return this.#events.length
   }
 
-  /** The first event that a consumer waits for. Those before it are dropped. */
+  /** Returns the first event that some consumer is waiting for, and drops those before it. */
   next(): BlockEvent | undefined {
     const at = this.#events.findIndex(({ move }) => this.#due(move).next().done !== true)
     this.#events.splice(0, at === -1 ? this.#events.length : at)
     return this.#events[0]
   }
 
-  /** Tells the first event. */
+  /** Removes the first event and returns its deliveries. */
   tell(json: string): readonly Told[] {
     const event = this.#events.shift()
     if (event === undefined) return []

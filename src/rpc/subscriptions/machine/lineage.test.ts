@@ -7,7 +7,10 @@ import { createLineage } from './lineage.ts'
 
 type Chain = readonly BlockRef[]
 
-/** The chain of each decided head, the genesis first. A step goes back and forward again; it may return to a head of before. */
+/**
+ * The chain of each decided head, genesis first. Each step rewinds and then extends the chain, and may return
+ * to an earlier head.
+ */
 const histories = fc
   .array(
     fc.record({
@@ -30,7 +33,7 @@ const histories = fc
     return chains
   })
 
-/** The dumb twin: compares the two chains block by block. */
+/** Reference implementation: compares the two chains block by block. */
 function changeOf(from: Chain, to: Chain): HeadChange {
   let shared = 0
   while (shared < from.length && from[shared]?.hash === to[shared]?.hash) shared++
@@ -41,7 +44,10 @@ function changeOf(from: Chain, to: Chain): HeadChange {
   }
 }
 
-/** The moves that a replica tells when it reads `every` decisions at once, from decision `first` on. */
+/**
+ * Returns the moves that a replica reports if it reads `every` decisions at a time, starting at decision
+ * `first`.
+ */
 function movesOf(chains: readonly Chain[], first: number, every: number): HeadMove[] {
   const moves: HeadMove[] = []
   for (let at = first; at + every < chains.length; at += every)
@@ -57,11 +63,11 @@ function headOf(chain: Chain | undefined): BlockRef {
   return chain?.at(-1) as BlockRef
 }
 
-test('between any two heads go and come the blocks in which their chains differ, however replicas tell it', () => {
+test('Lineage.between returns the difference between any two chains, however replicas report the moves', () => {
   fc.assert(
     fc.property(histories, replicas, fc.nat(10), (chains, others, split) => {
       const lineage = createLineage(1_000)
-      // Two replicas tell each decision once between them; the others begin late and skip heads.
+      // Two replicas together report each decision once. The others start late and skip heads.
       const each = movesOf(chains, 0, 1)
       const told = [
         each.slice(split),
@@ -76,7 +82,7 @@ test('between any two heads go and come the blocks in which their chains differ,
   )
 })
 
-test('a gateway that misses moves or forgets blocks says so, and never tells another change', () => {
+test('Lineage.between reports an unknown parent, never a wrong change, if moves are missed or evicted', () => {
   let cuts = 0
   let known = 0
   fc.assert(
@@ -90,13 +96,13 @@ test('a gateway that misses moves or forgets blocks says so, and never tells ano
           let change = lineage.between(headOf(from), headOf(to))
           if ('parentless' in change) cuts++
           else if (from !== to) known++
-          // Each header that is asked for brings the reader a step further.
+          // Each requested header advances the search by one block.
           for (let asked = 0; 'parentless' in change; asked++) {
             assert.ok(asked <= from.length + to.length)
             const { number, hash } = change.parentless
             const chain = [from, to].find((one) => one[number - 7]?.hash === hash) as Chain
             lineage.learnParent(hash, chain[number - 8] as BlockRef)
-            if (blocksMax < from.length + to.length) break // it forgets again
+            if (blocksMax < from.length + to.length) break // the parent would be evicted again
             change = lineage.between(headOf(from), headOf(to))
           }
           if (!('parentless' in change)) assert.deepEqual(change, changeOf(from, to))
@@ -106,7 +112,7 @@ test('a gateway that misses moves or forgets blocks says so, and never tells ano
   assert.ok(cuts > 0 && known > 0)
 })
 
-test('a block keeps the feed position that last made it the head', () => {
+test('Lineage.headAt returns the feed position that last made a block the head', () => {
   const lineage = createLineage(10)
   const [join, one, two, other] = ['0x0', '0x1', '0x2', '0x3'].map((hash, i) => ({
     number: [7, 8, 9, 8][i] as number,

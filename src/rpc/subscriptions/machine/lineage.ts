@@ -1,12 +1,13 @@
 /**
- * Finds the blocks that were removed and added between two served heads. Replicas report each move of the
- * cluster's head; a gateway keeps the parent of every block that they name. The path between two heads
- * follows from these parents alone. So it does not matter which moves a gateway skips, or which replica
- * reported them. A block's hash fixes its parent, and replicas that disagree about heads still agree about
- * parents.
+ * Block ancestry index: finds the blocks that were removed and added between two served heads.
  *
- * A move also says which block became the head, and at which feed position. So a gateway that skips a head
- * can still notify its users of that head.
+ * Replicas report each move of the cluster's head, and a gateway records the parent of every block in those
+ * moves. The path between two heads follows from the parents alone, so it does not matter which moves a
+ * gateway skips or which replica reported them: a block's hash fixes its parent, and replicas that disagree
+ * about heads still agree about parents.
+ *
+ * A move also records which block became the head and at which feed position, so a gateway that skips a head
+ * can still notify its subscribers of it.
  */
 import { LRUCache } from 'lru-cache'
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
@@ -14,25 +15,27 @@ import type { HeadChange, HeadMove } from '#chain/block/head-move.ts'
 
 export interface Lineage {
   learn(move: HeadMove): void
-  /** For a block whose parent `between` did not know. */
+  /** Records a parent that `between` reported as unknown. */
   learnParent(block: BlockHash, parent: BlockRef): void
   between(from: BlockRef, to: BlockRef): HeadChange | UnknownParent
-  /** The feed position that last made this block the head; undefined if no move named it as the head. */
+  /** Returns the feed position that last made this block the head, or undefined if no recorded move did. */
   headAt(block: BlockHash): number | undefined
-  /** Whether a move has added this block, as the head or below it. */
+  /** Returns true if a recorded move added this block, as the head or below it. */
   isNamed(block: BlockHash): boolean
 }
 
-/** The way between two heads goes through a block whose parent is unknown. Its header has it. */
+/**
+ * The path between two heads passes through a block whose parent is unknown. The block's header provides it.
+ */
 export interface UnknownParent {
   readonly parentless: BlockRef
 }
 
-/** @param blocksMax blocks whose parents are kept, the newest named ones */
+/** @param blocksMax number of most recently reported blocks whose parents are retained */
 export function createLineage(blocksMax: number): Lineage {
   // Lookups use `peek`: only a move that names a block again makes it recent.
   const parents = new LRUCache<BlockHash, BlockRef>({ max: blocksMax })
-  /** 0 for a block that came below a head. */
+  /** 0 for a block that was added below a head. */
   const headAt = new LRUCache<BlockHash, number>({ max: blocksMax })
   const learnParent: Lineage['learnParent'] = (block, parent) => void parents.set(block, parent)
   const learnBranch = (blocks: readonly BlockRef[], join: BlockRef): void => {
@@ -46,7 +49,7 @@ export function createLineage(blocksMax: number): Lineage {
       learnBranch(change.added, change.join)
       for (const { hash } of change.added) headAt.set(hash, headAt.peek(hash) ?? 0)
       const { hash } = change.added.at(-1) ?? change.join
-      // A replica that is linked later tells older moves again.
+      // A replica that connects later reports older moves again.
       headAt.set(hash, Math.max(position, headAt.peek(hash) ?? 0))
     },
     headAt: (block) => headAt.peek(block) || undefined,

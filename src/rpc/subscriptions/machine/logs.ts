@@ -1,16 +1,18 @@
 /**
- * Consumers of logs. Those with equal criteria form a group, and each log is compared only with the groups that
- * name its address and with those that name none. So many users of a few contracts cost little.
+ * Matcher for `logs` subscriptions.
+ *
+ * Consumers with equal criteria form a group. Each log is compared only with the groups that filter by its
+ * address or by no address, so many subscribers to a few contracts are cheap.
  */
 import type { Audience, Told } from './lane.ts'
 
-/** Which logs a consumer wants. Hex is in lower case. */
+/** The filter of a log consumer. Hex is in lower case. */
 export interface LogCriteria {
   /** Alternatives; an empty list matches any address. */
   readonly addresses: readonly string[]
   /** Alternatives for each position; an empty list matches any topic. A log must have every position. */
   readonly topics: readonly (readonly string[])[]
-  /** Blocks outside of these bounds are not told, removed logs included. */
+  /** Logs of blocks outside these bounds are not delivered, including removed logs. */
   readonly fromBlock?: number | undefined
   readonly toBlock?: number | undefined
 }
@@ -24,7 +26,9 @@ interface Log {
 
 interface Group {
   readonly criteria: LogCriteria
-  /** As in the criteria. A user may name thousands, and each log is compared with them. */
+  /**
+   * The criteria's topics as sets, because a caller may list thousands and every log is compared with them.
+   */
   readonly topics: readonly ReadonlySet<string>[]
   readonly ids: Set<string>
 }

@@ -1,4 +1,7 @@
-/** Consumers of receipts: all receipts of each new head in one result, or those of chosen transactions. */
+/**
+ * Matcher for `transactionReceipts` subscriptions. A consumer receives one result per new head, with all its
+ * receipts or those of selected transactions.
+ */
 import type { Audience, Told } from './lane.ts'
 
 export interface ReceiptCriteria {

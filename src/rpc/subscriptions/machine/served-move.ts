@@ -1,4 +1,7 @@
-/** One move of the served head, and the blocks that subscriptions and filters are told of, in geth's order. */
+/**
+ * Describes one move of the served head, and derives the blocks that subscriptions and filters report for it,
+ * in geth's order.
+ */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadChange } from '#chain/block/head-move.ts'
 
@@ -7,8 +10,8 @@ export interface ServedMove {
   readonly to: ServedPlace
   readonly change: HeadChange
   /**
-   * The added blocks that were the cluster's head on the way, oldest first. geth reports one head for each
-   * update of its fork choice, however many blocks that adds.
+   * The added blocks that were at some point the cluster's head, oldest first. geth reports one head per fork
+   * choice update, however many blocks the update adds.
    */
   readonly heads: readonly BlockRef[]
 }
@@ -19,14 +22,18 @@ export interface ServedPlace {
   readonly head: BlockRef
 }
 
-/** A block has joined the served chain or has left it. */
+/** A block that was added to or removed from the served chain. */
 export interface BlockChange {
   readonly block: BlockRef
   readonly isRemoved: boolean
 }
 
+/**
+ * Returns the blocks and heads to report for a move. `blocks` lists the removed blocks and then the added
+ * ones, each oldest first.
+ */
 export function toldOf({ change, heads }: Pick<ServedMove, 'change' | 'heads'>): {
-  /** For logs. */
+  /** The blocks whose logs are reported. */
   readonly blocks: readonly BlockChange[]
   readonly heads: readonly BlockRef[]
 } {
@@ -34,6 +41,7 @@ export function toldOf({ change, heads }: Pick<ServedMove, 'change' | 'heads'>):
   const blocks = removed.toReversed().map((block) => ({ block, isRemoved: true }))
   if (added.length > 0)
     return { blocks: [...blocks, ...added.map((block) => ({ block, isRemoved: false }))], heads }
-  // Back to an ancestor: it is a new head, but its logs never left. geth sends them a second time.
+  // A rewind to an ancestor reports it as a new head. Its logs were never removed, so unlike geth we do not
+  // resend them.
   return { blocks, heads: removed.length === 0 ? [] : [join] }
 }

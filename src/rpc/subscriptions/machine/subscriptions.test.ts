@@ -14,7 +14,9 @@ import {
   WAITING_BLOCKS_MAX,
 } from './subscriptions.ts'
 
-/** A chain from block 0, by the names of its blocks: a number, and a letter for another branch. `5-` has no transaction. */
+/**
+ * A chain from block 0, as block names: a number, with a letter for a side branch. `5-` has no transactions.
+ */
 type Chain = readonly string[]
 
 const chainOf = (text: string): Chain => text.split(' ')
@@ -35,7 +37,7 @@ function moveOf(from: Chain, to: Chain): ServedMove {
   return { from: old as ServedPlace, to: young as ServedPlace, change: changeOf(from, to), heads: [] }
 }
 
-/** Two transactions a block, with two logs and one. */
+/** Each block has two transactions, with two logs and one log. */
 function partOf(part: Part, name: string): string {
   if (part === 'header') return JSON.stringify(`header ${name}`)
   const log = (index: number) => ({
@@ -57,7 +59,7 @@ function partOf(part: Part, name: string): string {
 const ALL_LOGS: Interest = { kind: 'logs', addresses: [], topics: [] }
 const ALL_RECEIPTS: Interest = { kind: 'receipts', transactions: [] }
 
-/** A result in few characters: `+4.1` is log 1 of block 4, `-4.1` its removal. */
+/** Abbreviates a result: `+4.1` is log 1 of block 4, and `-4.1` is its removal. */
 function short(result: string): string {
   const value = JSON.parse(result)
   if (typeof value === 'string') return value
@@ -90,7 +92,7 @@ function createRig(consumers: Readonly<Record<string, Interest>> = {}) {
     move(from: Chain, to: Chain, heads: Chain = to.slice(-1)) {
       take({ kind: 'moved', ...moveOf(from, to), heads: heads.map(blockOf) })
     },
-    /** Answers reads until there are none. */
+    /** Responds to reads until none is pending. */
     answer() {
       for (let read = reads.shift(); read !== undefined; read = reads.shift())
         take({
@@ -119,7 +121,7 @@ const changes = {
   'an empty block has only a head': {
     ...{ from: '0 1', to: '0 1 2-', heads: ['header 2-'], logs: [], receipts: [] },
   },
-  'a jump tells all logs, one head, and its receipts alone': {
+  'a jump emits all logs, but only the last head and its receipts': {
     ...{ from: '0', to: '0 1 2- 3', heads: ['header 3'], receipts: ['first of 3, second of 3'] },
     logs: ['+1.0', '+1.1', '+1.2', '+3.0', '+3.1', '+3.2'],
   },
@@ -139,14 +141,14 @@ const changes = {
 }
 
 for (const [title, { from, to, ...expected }] of Object.entries(changes))
-  test(`as geth sends it: ${title}`, () => {
+  test(`step emits events as geth does: ${title}`, () => {
     const rig = createRig(EVERY_KIND)
     rig.move(chainOf(from), chainOf(to))
     rig.answer()
     for (const [id, events] of Object.entries(expected)) assert.deepEqual(rig.told(id), events, id)
   })
 
-test('every head that the cluster had on the way is told, and no other block', () => {
+test('step emits every intermediate head of the cluster, and no other block', () => {
   const rig = createRig(EVERY_KIND)
   rig.move(chainOf('0'), chainOf('0 1 2 3 4'), ['2', '4'])
   rig.answer()
@@ -154,12 +156,12 @@ test('every head that the cluster had on the way is told, and no other block', (
   assert.deepEqual(rig.told('receipts'), ['first of 2, second of 2', 'first of 4, second of 4'])
 })
 
-test('a removed log equals the first one in all but `removed`', () => {
+test('step emits a removed log that differs from the original only in `removed`', () => {
   const view = createSubscriptions()
   const results: unknown[] = []
   const take = (input: SubscriptionInput): void => {
     for (const effect of step(view, input))
-      if (effect.kind === 'tell') results.push(JSON.parse(effect.result))
+      if (effect.kind === 'notify') results.push(JSON.parse(effect.result))
       else if (effect.kind === 'read')
         take({
           kind: 'read',
@@ -176,7 +178,7 @@ test('a removed log equals the first one in all but `removed`', () => {
   assert.deepEqual(removed, { ...first, removed: true })
 })
 
-test('criteria: address, topics by position, and bounds for new and removed logs alike', () => {
+test('step filters new and removed logs by address, topics and block bounds', () => {
   const wanted = {
     address: { addresses: ['0x01', '0x02'], topics: [] },
     topic: { addresses: [], topics: [['0xa0', '0xa2'], ['0xbb']] },
@@ -197,7 +199,7 @@ test('criteria: address, topics by position, and bounds for new and removed logs
   assert.deepEqual(rig.told('to'), ['+1.0', '-1.0'])
 })
 
-test('receipts of chosen transactions; nothing where a block has none of them', () => {
+test('step emits only the receipts of selected transactions, and nothing if a block has none', () => {
   const rig = createRig({ chosen: { kind: 'receipts', transactions: ['second of 2', 'other'] } })
   rig.move(chainOf('0'), chainOf('0 1'))
   rig.move(chainOf('0 1'), chainOf('0 1 2'))
@@ -205,7 +207,7 @@ test('receipts of chosen transactions; nothing where a block has none of them', 
   assert.deepEqual(rig.told('chosen'), ['second of 2'])
 })
 
-test('a block is read once, and only if a consumer needs it', () => {
+test('step reads a block once, and only if a consumer needs it', () => {
   const rig = createRig()
   rig.move(chainOf('0'), chainOf('0 1'))
   assert.equal(rig.reads.length, 0)
@@ -221,7 +223,7 @@ test('a block is read once, and only if a consumer needs it', () => {
   )
 })
 
-test('a consumer that opens while older moves wait gets only later ones', () => {
+test('step sends a new consumer only later moves, even while older ones are pending', () => {
   const rig = createRig({ old: ALL_LOGS })
   rig.move(chainOf('0'), chainOf('0 1'))
   rig.open('young', ALL_LOGS)
@@ -231,7 +233,7 @@ test('a consumer that opens while older moves wait gets only later ones', () => 
   assert.deepEqual(rig.told('young'), ['+2.0', '+2.1', '+2.2'])
 })
 
-test('a block that cannot be read costs the consumers that wait for it, and no other', () => {
+test('step closes only the consumers that wait for an unreadable block', () => {
   const rig = createRig({ logs: ALL_LOGS, heads: { kind: 'headers' } })
   rig.move(chainOf('0'), chainOf('0 1'))
   rig.open('young', ALL_LOGS)
@@ -244,7 +246,7 @@ test('a block that cannot be read costs the consumers that wait for it, and no o
   assert.deepEqual([rig.told('logs'), rig.told('young')?.length, rig.told('heads')?.length], [[], 3, 2])
 })
 
-test('an unknown way, or too many blocks that wait, closes consumers in place of a gap', () => {
+test('step closes consumers instead of leaving a gap if the path is unknown or the queue overflows', () => {
   const jumped = createRig(EVERY_KIND)
   jumped.take({ kind: 'jumped' })
   assert.deepEqual(jumped.lost.flatMap(({ ids }) => ids).toSorted(), Object.keys(EVERY_KIND).toSorted())
@@ -257,7 +259,9 @@ test('an unknown way, or too many blocks that wait, closes consumers in place of
   assert.deepEqual(behind.lost, [{ kind: 'lose', ids: ['logs'], why: 'behind' }])
 })
 
-/** A step of a random history: a move, an opening or a closing, or the answer to one of the reads that are under way. */
+/**
+ * A step of a random history: a head move, a consumer opening or closing, or the response to a pending read.
+ */
 const steps = fc.array(
   fc.oneof(
     fc.record({ back: fc.nat(4), forward: fc.integer({ min: 1, max: 3 }) }),
@@ -267,7 +271,7 @@ const steps = fc.array(
   { maxLength: 60 },
 )
 
-test('however late blocks are read, each consumer gets the events of its time, in order', () => {
+test("step delivers each consumer's events in order, however late the blocks are read", () => {
   fc.assert(
     fc.property(steps, (history) => {
       const rig = createRig()

@@ -1,10 +1,11 @@
 /**
- * Turns moves of the served head into events for consumers, as geth does (docs/subscriptions.md).
+ * Subscription state machine: turns moves of the served head into events for consumers, as geth does
+ * (docs/subscriptions.md).
  *
- * A move names blocks only. The machine asks for a block's header or receipts when a consumer needs them, and
- * tells no later event of that kind before. So each consumer gets the events of its kind in order, without a gap
- * or a repeat. Kinds do not wait for each other. A consumer gets the events of every move after its opening,
- * even if older moves still wait for their blocks.
+ * A move contains only block references. The machine requests a block's header or receipts when a consumer
+ * needs them, and holds back later events of that kind until they arrive. Each consumer therefore receives
+ * its events in order, without gaps or duplicates, and kinds do not wait for each other. A consumer receives
+ * the events of every move after it was opened, even if older moves are still waiting for their blocks.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { createHeaders } from './heads.ts'
@@ -14,9 +15,9 @@ import { createLogs, type LogCriteria } from './logs.ts'
 import { createReceipts, type ReceiptCriteria } from './receipts.ts'
 import { type ServedMove, toldOf } from './served-move.ts'
 
-/** Headers and receipts that are kept for the next event about the same block. */
+/** Size limit of the headers and receipts that are cached for later events about the same block. */
 export const KEPT_CHARACTERS_MAX = 16 * 1024 * 1024
-/** Events of one kind that wait for their blocks. */
+/** Maximum number of events of one kind that may wait for their blocks. */
 export const WAITING_BLOCKS_MAX = 4_096
 
 export type Interest =
@@ -29,29 +30,32 @@ export type SubscriptionInput =
   | { readonly kind: 'opened'; readonly id: string; readonly interest: Interest }
   | { readonly kind: 'closed'; readonly id: string }
   | ({ readonly kind: 'moved' } & ServedMove)
-  /** The served head has moved, and the blocks on the way are unknown. */
+  /** The served head has moved, and the blocks in between are unknown. */
   | { readonly kind: 'jumped' }
-  /** The answer to `read`: JSON text. */
+  /** The result of a `read` effect, as JSON text. */
   | { readonly kind: 'read'; readonly block: BlockHash; readonly part: Part; readonly json: string }
-  /** The other answer to `read`: no member has this block any more. */
+  /** A `read` effect failed: no member has this block any more. */
   | { readonly kind: 'unreadable'; readonly block: BlockHash; readonly part: Part }
 
 export type SubscriptionEffect =
-  /** To be answered once, with `read` or `unreadable`. */
+  /** Requests block data. The driver must respond exactly once, with `read` or `unreadable`. */
   | { readonly kind: 'read'; readonly block: BlockRef; readonly part: Part }
-  | ({ readonly kind: 'tell'; readonly event: BlockEvent } & Told)
-  /** These consumers would miss an event. They are closed already. */
+  | ({ readonly kind: 'notify'; readonly event: BlockEvent } & Told)
+  /** These consumers would miss an event and have already been closed. */
   | { readonly kind: 'lose'; readonly ids: readonly string[]; readonly why: Loss }
 
-/** The blocks on the way to the new head are unknown; a block cannot be read; too many events wait. */
+/**
+ * Why a consumer was closed: the path to the new head is unknown (`jumped`), a block cannot be read
+ * (`unreadable`), or too many events are queued (`behind`).
+ */
 export type Loss = 'jumped' | 'unreadable' | 'behind'
 
 export interface Subscriptions {
   readonly lanes: { readonly [Kind in Interest['kind']]: Lane<Extract<Interest, { kind: Kind }>> }
   readonly kept: KeptParts
-  /** Parts that were asked for and have not come. */
+  /** Keys of the reads in flight. */
   readonly asked: Set<string>
-  /** Number of the last move. */
+  /** Sequence number of the last move. */
   move: number
 }
 
@@ -112,19 +116,19 @@ function queueMove(view: Subscriptions, moved: ServedMove): void {
     for (const lane of [headers, receipts]) lane.queue({ ...common, block, isRemoved: false })
 }
 
-/** Whether any event waits for its block. */
+/** Returns true if any event is waiting for its block. */
 export function isWaiting({ lanes }: Subscriptions): boolean {
   return Object.values(lanes).some((lane) => lane.waiting() > 0)
 }
 
-/** Tells every event whose block is here, and asks for the block of the first one that has to wait. */
+/** Emits every event whose block is cached, and requests the block of the first event that must wait. */
 function advance({ kept, asked }: Subscriptions, lane: Lane<never>, effects: SubscriptionEffect[]): void {
   const { part } = lane
   for (let event = lane.next(); event !== undefined; event = lane.next()) {
     const { block } = event
     const json = kept.get(keyOf(part, block.hash))
     if (json !== undefined) {
-      for (const told of lane.tell(json)) effects.push({ kind: 'tell', event, ...told })
+      for (const told of lane.tell(json)) effects.push({ kind: 'notify', event, ...told })
       continue
     }
     const key = keyOf(part, block.hash)

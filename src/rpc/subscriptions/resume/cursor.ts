@@ -1,6 +1,7 @@
 /**
- * The position of a notification among all events, as text for a client. Any gateway of the cluster can
- * resume after it: the events between two served heads follow from their blocks alone, in a fixed order.
+ * Subscription cursors: the position of a notification among all events, encoded as a string for the caller.
+ * Any gateway of the cluster can resume after a cursor, because the events between two served heads follow
+ * from their blocks alone, in a fixed order.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { BlockChange, ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
@@ -12,19 +13,20 @@ export interface Cursor extends BlockChange {
   /** The served heads between which the event lies. */
   readonly from: ServedPlace
   readonly to: ServedPlace
-  /** 0 for an event of a whole block. */
+  /** 0 for an event that concerns a whole block. */
   readonly logIndex: number
 }
 
-/** The cursor after all events up to this head. */
+/** Returns the cursor that follows all events up to and including this head. */
 export function cursorAt(place: ServedPlace): Cursor {
   return { from: place, to: place, block: place.head, isRemoved: false, logIndex: BEHIND_ALL_LOGS }
 }
 export const BEHIND_ALL_LOGS = 999_999_999
 
-/** The result of a notification that only brings a cursor. */
+/** The result of a notification that carries only a cursor. */
 export const NO_EVENT = new Uint8Array(0)
 
+/** Encodes a cursor as the string that callers receive. {@link parseCursor} is the inverse. */
 export function cursorText({ from, to, block, isRemoved, logIndex }: Cursor): string {
   const blocks = [from.head, to.head, block].map(({ number, hash }) => `${number}${hash}`)
   return [from.position, to.position, isRemoved ? 0 : 1, logIndex, ...blocks].join('-')
@@ -33,7 +35,7 @@ export function cursorText({ from, to, block, isRemoved, logIndex }: Cursor): st
 const BLOCK = '(\\d{1,15})(0x[0-9a-f]{64})'
 const TEXT = new RegExp(`^(\\d{1,16})-(\\d{1,16})-([01])-(\\d{1,9})-${BLOCK}-${BLOCK}-${BLOCK}$`)
 
-/** Undefined for any other text. */
+/** Parses the output of {@link cursorText}. Returns undefined for any other string. */
 export function cursorIn(text: string): Cursor | undefined {
   const [, from, to, added, logIndex, ...blocks] = TEXT.exec(text) ?? []
   if (blocks.length === 0) return undefined
@@ -48,22 +50,32 @@ export function cursorIn(text: string): Cursor | undefined {
   }
 }
 
-/** Of two events between the same heads. Removed blocks come first, and both kinds come oldest first. */
+/**
+ * Compares two events between the same heads. Removed blocks precede added ones, and each group is ordered
+ * oldest first.
+ */
 export function isAfter(event: Cursor, other: Cursor): boolean {
   if (event.isRemoved !== other.isRemoved) return other.isRemoved
   if (event.block.number !== other.block.number) return event.block.number > other.block.number
   return event.logIndex > other.logIndex
 }
 
-/** @param index of the parameter @throws RpcFailure for any other text */
+/**
+ * Decodes parameter `index` as a cursor.
+ *
+ * @throws RpcFailure if it is not a valid cursor
+ */
 export function cursorParam(text: string, index: number): Cursor {
   const cursor = cursorIn(text)
-  if (cursor === undefined) throw invalid(index, 'this is no cursor of a notification or of a page')
+  if (cursor === undefined) throw invalid(index, 'not a valid subscription or page cursor')
   return cursor
 }
 
-/** The refusal of a cursor. Logs up to the finalized block never change, so a client can start again there. */
+/**
+ * Creates the error for a cursor that can no longer be resumed. It includes the finalized block, because logs
+ * up to that block never change and the caller can restart there.
+ */
 export function unknownCursor({ number, hash }: BlockRef): RpcFailure {
-  const message = `this cursor is not known any more: ask for the logs by range up to the finalized block ${number}, and start from there`
+  const message = `unknown or expired cursor: fetch the logs by range up to the finalized block ${number}, then resume from there`
   return failed('server', message, { finalized: { number: quantityText(number), hash } })
 }

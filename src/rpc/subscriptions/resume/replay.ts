@@ -1,4 +1,4 @@
-/** Tells one consumer the events that it has missed: those behind its cursor, up to a served head. */
+/** Replays the events that a resuming consumer has missed: those after its cursor, up to a served head. */
 import { createMachine } from '#rpc/subscriptions/machine.ts'
 import type { BlockReader } from '#rpc/subscriptions/read-block.ts'
 import type { Ways } from '#rpc/subscriptions/ways.ts'
@@ -15,10 +15,14 @@ export interface ReplayParts {
   readonly scope: Scope
 }
 
-/** Of the only consumer. */
+/** Id of the only consumer of the replay's state machine. */
 const ID = ''
 
-/** @returns false where the way or one of its blocks cannot be known any more, or there is too much to tell */
+/**
+ * Passes each missed event to `notify`, in order.
+ *
+ * @returns false if the path or one of its blocks is no longer available, or the replay exceeds its limits
+ */
 export async function replay(
   missed: { readonly interest: Interest; readonly cursor: Cursor; readonly until: ServedPlace },
   tell: (result: Uint8Array, at: Cursor) => void,

@@ -18,7 +18,7 @@ import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
 
 type Chain = readonly BlockRef[]
 
-/** The chain of each head, by feed position. A step goes back and forward again. */
+/** The chain of each head, by feed position. Each step rewinds and then extends the chain. */
 const histories = fc
   .array(fc.record({ back: fc.constantFrom(0, 0, 0, 1, 2), forward: fc.integer({ min: 1, max: 3 }) }), {
     minLength: 3,
@@ -50,7 +50,7 @@ function changeOf(from: Chain, to: Chain): HeadChange {
   }
 }
 
-/** A gateway of a cluster with these heads; two logs a block. */
+/** Creates a gateway of a cluster with these heads. Each block has two logs. */
 function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
   const parents = new Map(chains.flatMap((chain) => chain.map(({ hash }, i) => [hash, chain[i - 1]?.hash])))
   const clock = createVirtualClock()
@@ -104,7 +104,7 @@ const LOGS: Interest = { kind: 'logs', addresses: [], topics: [] }
 const HEADS: Interest = { kind: 'headers' }
 
 for (const [name, interest] of Object.entries({ logs: LOGS, heads: HEADS }))
-  test(`a subscription to ${name} goes on behind any cursor, also at a gateway that served other heads`, async () => {
+  test(`a ${name} subscription resumes after any cursor, even on a gateway that served other heads`, async () => {
     await fc.assert(
       fc.asyncProperty(histories, fc.nat(1_000), fc.nat(10), async (chains, stop, ahead) => {
         const scope = openScope('test')
@@ -128,7 +128,7 @@ for (const [name, interest] of Object.entries({ logs: LOGS, heads: HEADS }))
         for (let position = later + 1; position < chains.length; position++) second.serve(position)
         assert.equal(await resumed, 'resumed')
         await settle()
-        // The second gateway may have skipped heads, and with them blocks that came and went.
+        // The second gateway may have skipped heads, including blocks that were added and removed again.
         const start = chains[0] as Chain
         if (interest === LOGS) assert.deepEqual(chainIn(start, heard), chainIn(start, all))
         else assert.equal(heard.at(-1)?.text, all.at(-1)?.text)
@@ -139,20 +139,23 @@ for (const [name, interest] of Object.entries({ logs: LOGS, heads: HEADS }))
     )
   })
 
-/** The logs that are on the chain after these events. Each comes and goes in turns. */
+/**
+ * Returns the logs that are on the chain after these events. Each log must alternate between added and
+ * removed.
+ */
 function chainIn(start: Chain, events: readonly { readonly text: string }[]): readonly string[] {
   const present = new Set(start.flatMap(({ hash }) => [`${hash} 0x0`, `${hash} 0x1`]))
   for (const { text } of events) {
     const { blockHash, logIndex, removed } = JSON.parse(text)
     const log = `${blockHash} ${logIndex}`
-    assert.equal(present.has(log), removed, `${log} ${removed ? 'is gone' : 'is there'} already`)
+    assert.equal(present.has(log), removed, `${log} is already ${removed ? 'removed' : 'present'}`)
     if (removed) present.delete(log)
     else present.add(log)
   }
   return [...present].toSorted()
 }
 
-test('a subscription behind a page of drover_getLogs hears that the page’s block is gone', async () => {
+test('resume after a drover_getLogs page reports the removal of the page’s block', async () => {
   const scope = openScope('test')
   const [first, left, head] = [0, 1, 1].map((number, i) => ({ number, hash: `0x${i}` })) as [
     BlockRef,
@@ -185,7 +188,7 @@ test('a subscription behind a page of drover_getLogs hears that the page’s blo
   await scope.close()
 })
 
-test('a cursor from the future comes too early, and one of another chain is unknown', async () => {
+test('resume returns later for a future cursor and unknown for one from another chain', async () => {
   const scope = openScope('test')
   const block = (number: number): BlockRef => ({
     number,
@@ -206,7 +209,7 @@ test('a cursor from the future comes too early, and one of another chain is unkn
   await scope.close()
 })
 
-test('there is a limit for what one subscription may have missed', async () => {
+test('resume limits the size of the missed events', async () => {
   const scope = openScope('test')
   const block = (number: number): BlockRef => ({
     number,
@@ -224,7 +227,7 @@ test('there is a limit for what one subscription may have missed', async () => {
   await scope.close()
 })
 
-test('a subscription resumes over a limited number of blocks', async () => {
+test('resume limits the number of missed blocks', async () => {
   await using scope = openScope('test')
   const most = subscriptionLimits.replayBlocksMax.value
   const block = (number: number): BlockRef => ({
@@ -244,7 +247,7 @@ test('a subscription resumes over a limited number of blocks', async () => {
   assert.equal(await resume('b'), 'unknown')
 })
 
-test('a limited number of subscriptions resumes at once, and one client cannot take all places', async () => {
+test('resume limits concurrent replays, and one caller cannot take the whole quota', async () => {
   const scope = openScope('test')
   const block = (number: number): BlockRef => ({
     number,
@@ -270,7 +273,7 @@ test('a limited number of subscriptions resumes at once, and one client cannot t
   await scope.close()
 })
 
-test('a gateway that began later tells each new head behind a cursor', async () => {
+test('resume on a gateway that started later reports each new head after the cursor', async () => {
   const scope = openScope('test')
   const block = (number: number): BlockRef => ({
     number,
@@ -279,7 +282,7 @@ test('a gateway that began later tells each new head behind a cursor', async () 
   const chain = [0, 1, 2, 3, 4, 5].map(block)
   const chains = [2, 3, 4, 5, 6].map((length) => chain.slice(0, length))
   const gateway = gatewayOf(chains, scope)
-  gateway.serve(4) // no replica tells the earlier moves any more
+  gateway.serve(4) // no replica reports the earlier moves any more
   const cursor = {
     ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
     ...{ block: block(2), isRemoved: false, logIndex: 0 },
@@ -294,7 +297,7 @@ test('a gateway that began later tells each new head behind a cursor', async () 
   await scope.close()
 })
 
-test('a subscription gets cursors without events too, and none overtakes an event', async () => {
+test('a subscription also receives cursors without events, and none overtakes an event', async () => {
   await using scope = openScope('test')
   const age = CURSOR_AGE_BLOCKS_MAX
   const chain = Array.from({ length: age + 3 }, (_, number) => ({
@@ -326,11 +329,11 @@ test('a subscription gets cursors without events too, and none overtakes an even
   assert.deepEqual(told, [`head ${age + 2}`])
 })
 
-test('other texts are no cursors', () => {
+test('parseCursor rejects malformed strings', () => {
   for (const text of ['', 'x', '1-2-3', `${'9'.repeat(99)}-1-1-1`]) assert.equal(cursorIn(text), undefined)
 })
 
-/** A gateway that has served each of these blocks, and a cursor at the first. */
+/** Creates a gateway that has served `count` heads, and a cursor at the first. */
 function afterHeads(count: number, scope: Scope) {
   const chain = Array.from({ length: count + 1 }, (_, number) => ({
     number,
@@ -346,7 +349,7 @@ function afterHeads(count: number, scope: Scope) {
   return { gateway, resume: () => gateway.resume('a', LOGS, { tell() {}, lost: assert.fail }, cursor) }
 }
 
-test('a cursor stays good while no replica answers', async () => {
+test('resume does not report a cursor as unknown while no replica responds', async () => {
   const scope = openScope('test')
   const { gateway, resume } = afterHeads(3, scope)
   gateway.replicas.isAway = true
@@ -358,7 +361,7 @@ test('a cursor stays good while no replica answers', async () => {
   await scope.close()
 })
 
-test('no more blocks are read for a subscription that is closed while it resumes', async () => {
+test('resume stops reading blocks once the subscription is closed', async () => {
   const scope = openScope('test')
   const { gateway, resume } = afterHeads(200, scope)
   const outcome = resume()

@@ -5,7 +5,7 @@ import { KEPT_CHARACTERS_MAX } from '#rpc/subscriptions/machine/subscriptions.ts
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { shareReads } from './shared-reads.ts'
 
-test('subscribers that resume together cause one read of each part, and a later one reads anew', async () => {
+test('shareReads coalesces concurrent reads of a block, and reads it again later', async () => {
   const clock = createVirtualClock()
   let reads = 0
   const blocks = shareReads({ part: async (_, part) => `${part} ${++reads}` }, clock)
@@ -18,7 +18,7 @@ test('subscribers that resume together cause one read of each part, and a later 
   )
 })
 
-test('reads over the limit of characters are not kept', async () => {
+test('shareReads does not cache beyond its size limit', async () => {
   const clock = createVirtualClock()
   const large = 'x'.repeat(KEPT_CHARACTERS_MAX + 1)
   let reads = 0

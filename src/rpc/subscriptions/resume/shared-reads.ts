@@ -1,4 +1,7 @@
-/** When a gateway dies, thousands of its subscribers resume here and have missed the same blocks. Each block is read once for all. */
+/**
+ * Coalesces and briefly caches the block reads of resuming subscribers. When a gateway fails, thousands of
+ * its subscribers resume on another one and have all missed the same blocks.
+ */
 import { KEPT_CHARACTERS_MAX } from '#rpc/subscriptions/machine/subscriptions.ts'
 import type { BlockReader } from '#rpc/subscriptions/read-block.ts'
 import type { Clock } from '#io/clock.ts'
@@ -18,7 +21,7 @@ export function shareReads(blocks: Pick<BlockReader, 'part'>, clock: Clock): Pic
       }
       const key = `${part} ${block}`
       const shared = reads.get(key)
-      // In a turn of its own, or else a long replay would keep all other requests waiting.
+      // Yield to the event loop, or a long replay would block all other requests.
       if (shared !== undefined) return clock.sleep(0).then(() => shared)
       const read = blocks.part(block, part)
       reads.set(key, read)

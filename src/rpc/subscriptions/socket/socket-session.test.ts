@@ -71,15 +71,15 @@ function rig({ answer = echo, callerRequestsMax = 10_000, extraData = '0x' } = {
   return { open, grow, clock, scope, meter, ended: () => ended }
 }
 
-/** Everything that is ready happens. */
+/** Runs all pending callbacks. */
 const settle = () => new Promise((later) => setImmediate(later))
 
-/** The id in the last answer. */
+/** Returns the subscription id in the last response. */
 const idIn = (got: readonly unknown[]): string => (got.at(-1) as { result: string }).result
 const notificationsOf = (got: readonly unknown[], id: string) =>
   got.filter((one) => (one as { params?: { subscription: string } }).params?.subscription === id)
 
-test('requests, batches and notifications without an answer', async () => {
+test('SocketSession responds to requests and batches, but not to notifications', async () => {
   const { open, scope } = rig()
   const socket = open()
   socket.say(call(1, 'a'))
@@ -91,7 +91,7 @@ test('requests, batches and notifications without an answer', async () => {
   await scope.close()
 })
 
-test('a subscription gets each new head until it ends', async () => {
+test('SocketSession sends each new head until the caller unsubscribes', async () => {
   const { open, grow, scope } = rig()
   const [socket, other] = [open(), open()]
   socket.say(call(1, 'eth_subscribe', 'newHeads'))
@@ -115,7 +115,7 @@ test('a subscription gets each new head until it ends', async () => {
   await scope.close()
 })
 
-test('in a batch, subscriptions begin before the reads, and the answer comes before the first event', async () => {
+test("SocketSession starts a batch's subscriptions before its reads, and responds before the first event", async () => {
   const slow = Promise.withResolvers<void>()
   const { open, grow, scope } = rig({
     answer: async (body, asker) => {
@@ -146,7 +146,7 @@ test('in a batch, subscriptions begin before the reads, and the answer comes bef
   await scope.close()
 })
 
-test('a client that asks for cursors can go on behind one', async () => {
+test('SocketSession sends cursors on request and resumes after one', async () => {
   const { open, grow, scope } = rig()
   const [first, second] = [open(), open()]
   first.say(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
@@ -171,7 +171,7 @@ test('a client that asks for cursors can go on behind one', async () => {
   await scope.close()
 })
 
-test('who answers hears that a client has its answer, and hears nothing where the client left before', async () => {
+test('SocketSession calls `sent` once a response is written, and not if the caller left before', async () => {
   let sent = 0
   const answer: AnswerBody = async (body, asker) => ({ ...(await echo(body, asker)), sent: () => sent++ })
   const { open, scope } = rig({ answer })
@@ -194,7 +194,7 @@ test('who answers hears that a client has its answer, and hears nothing where th
   await scope.close()
 })
 
-test('eth_subscribe without an id has no answer, and sends events', async () => {
+test('SocketSession sends events but no response for eth_subscribe without an id', async () => {
   const { open, grow, scope } = rig()
   const socket = open()
   socket.say({ jsonrpc: '2.0', method: 'eth_subscribe', params: ['newHeads'] })
@@ -203,14 +203,14 @@ test('eth_subscribe without an id has no answer, and sends events', async () => 
   await scope.close()
 })
 
-test('a client that does not read its events is closed and counted; a long answer is no reason', async () => {
+test('SocketSession closes and counts a caller with too many unread events, but not for a long response', async () => {
   const { open, grow, scope, meter } = rig({ extraData: `0x${'00'.repeat(MAX / 4)}` })
   const socket = open()
   socket.say(call(1, 'eth_subscribe', 'newHeads'))
   await settle()
   socket.unread = 2 * MAX
   await grow()
-  assert.deepEqual(socket.closed, []) // half of that is events; the rest may be a long answer
+  assert.deepEqual(socket.closed, []) // half of these bytes are events; the rest may be a long response
   socket.say(call(2, 'an answer is no sign that the client reads'))
   await settle()
   await grow()
@@ -222,7 +222,7 @@ test('a client that does not read its events is closed and counted; a long answe
   await scope.close()
 })
 
-test('all that a client missed behind its cursor may come at once', async () => {
+test('SocketSession sends a whole replay at once without closing the caller as slow', async () => {
   const { open, grow, scope } = rig({ extraData: `0x${'00'.repeat(MAX / 4 - 260)}` })
   const [first, second] = [open(), open()]
   first.say(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
@@ -237,7 +237,7 @@ test('all that a client missed behind its cursor may come at once', async () => 
   await scope.close()
 })
 
-test('a client whose batch is answered late has a limit for the events that wait for it', async () => {
+test('SocketSession limits the events held back for a slow batch', async () => {
   const { open, grow, scope } = rig({
     answer: () => new Promise(() => {}),
     extraData: `0x${'00'.repeat(MAX / 4)}`,
@@ -248,11 +248,11 @@ test('a client whose batch is answered late has a limit for the events that wait
   for (let i = 1; i < most; i++) await grow()
   assert.deepEqual(socket.closed, [])
   await grow()
-  assert.deepEqual(socket.closed, [[1013, 'notifications would be missing, subscribe again']])
+  assert.deepEqual(socket.closed, [[1013, 'notifications were missed, subscribe again']])
   await scope.close()
 })
 
-test('over a limit an invalid call is answered too', async () => {
+test('SocketSession still responds to an invalid call when over a limit', async () => {
   const { open, scope } = rig({ answer: () => new Promise(() => {}), callerRequestsMax: 1 })
   const socket = open()
   socket.say(call(1, 'slow'))
@@ -264,7 +264,7 @@ test('over a limit an invalid call is answered too', async () => {
   await scope.close()
 })
 
-test('over a limit each call hears it, with its id', async () => {
+test('SocketSession rejects each call with its own id when over a limit', async () => {
   const { open, scope } = rig({ answer: () => new Promise(() => {}), callerRequestsMax: 1 })
   const socket = open()
   socket.say(call(1, 'slow'))
@@ -280,7 +280,7 @@ test('over a limit each call hears it, with its id', async () => {
   await scope.close()
 })
 
-test('there is a limit for the subscriptions of one connection', async () => {
+test('SocketSession limits the subscriptions per connection', async () => {
   const { open, scope } = rig()
   const socket = open()
   const max = subscriptionLimits.subscriptionsMax.value
@@ -294,7 +294,7 @@ test('there is a limit for the subscriptions of one connection', async () => {
   await scope.close()
 })
 
-test('long criteria count for the client, until their subscriptions end', async () => {
+test("SocketSession counts long criteria towards the caller's quota until it unsubscribes", async () => {
   const { open, scope } = rig()
   const topics = [Array.from({ length: 1_000 }, (_, i) => `0x${String(i).padStart(64, '0')}`)]
   const wide = call(1, 'eth_subscribe', 'logs', { topics })
@@ -314,7 +314,7 @@ test('long criteria count for the client, until their subscriptions end', async 
   await scope.close()
 })
 
-test('a message that is not JSON is answered, and the connection ends', async () => {
+test('SocketSession responds to invalid JSON and then closes the connection', async () => {
   const { open, scope } = rig()
   const socket = open()
   socket.say('{"id":')
@@ -326,7 +326,7 @@ test('a message that is not JSON is answered, and the connection ends', async ()
   await scope.close()
 })
 
-test('a drain answers what is under way, and then closes', async () => {
+test('SocketSession completes in-flight requests on drain and then closes', async () => {
   const slow = Promise.withResolvers<void>()
   const { open, scope, ended } = rig({
     answer: async (body, asker) => {
@@ -338,16 +338,16 @@ test('a drain answers what is under way, and then closes', async () => {
   busy.say(call(1, 'a'))
   for (const socket of [busy, idle]) socket.drain()
   busy.say(call(2, 'too late'))
-  assert.deepEqual([busy.closed, idle.closed], [[], [[1001, 'this server stops']]])
+  assert.deepEqual([busy.closed, idle.closed], [[], [[1001, 'server is shutting down']]])
   slow.resolve()
   await settle()
-  assert.deepEqual([busy.got, busy.closed], [[result(1, 'a')], [[1001, 'this server stops']]])
+  assert.deepEqual([busy.got, busy.closed], [[result(1, 'a')], [[1001, 'server is shutting down']]])
   for (const socket of [busy, idle]) socket.leave()
   assert.equal(ended(), 2)
   await scope.close()
 })
 
-/** Odd blocks have two transactions. Block 3 cannot be traced, and the first trace must be asked for again. */
+/** Odd blocks have two transactions. Block 3 cannot be traced, and the first trace must be retried. */
 function tracedChain(parentOf = (number: number) => `0x${number - 1}`): AnswerBody {
   let traces = 0
   return (body) => {
@@ -369,7 +369,7 @@ function tracedChain(parentOf = (number: number) => `0x${number - 1}`): AnswerBo
   }
 }
 
-test('traceChain waits for its reader, and tells the blocks with transactions and the last one', async () => {
+test('traceChain waits for its reader, and sends the blocks with transactions and the last block', async () => {
   const { open, clock, scope } = rig({ answer: tracedChain() })
   const socket = open()
   socket.unread = 1
@@ -377,7 +377,7 @@ test('traceChain waits for its reader, and tells the blocks with transactions an
   await settle()
   socket.say(call(2, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
   await clock.advance(1_000)
-  assert.match(JSON.stringify(socket.got.at(-1)), /traces another range/)
+  assert.match(JSON.stringify(socket.got.at(-1)), /traceChain subscription is already running/)
   socket.unread = 0
   await clock.advance(1_000)
   assert.deepEqual(
@@ -396,7 +396,7 @@ test('traceChain waits for its reader, and tells the blocks with transactions an
   await scope.close()
 })
 
-test('traceChain never goes on with the blocks of another branch', async () => {
+test('traceChain never continues on another branch', async () => {
   const { open, clock, scope } = rig({ answer: tracedChain(() => '0xff') })
   const socket = open()
   socket.say(call(1, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
@@ -407,14 +407,14 @@ test('traceChain never goes on with the blocks of another branch', async () => {
   await scope.close()
 })
 
-test('a server without pending transactions refuses their subscription, and says where they are', async () => {
+test('SocketSession rejects newPendingTransactions on a replica and points to a gateway', async () => {
   const { open, scope } = rig()
   const socket = open()
   socket.say(call(1, 'eth_subscribe', 'newPendingTransactions'))
   await settle()
   const error = {
     code: -32601,
-    message: 'a replica hears of no pending transactions: subscribe at a gateway',
+    message: 'pending transactions are not available on a replica: subscribe at a gateway',
   }
   assert.deepEqual(socket.got, [{ jsonrpc: '2.0', id: 1, error }])
   await scope.close()

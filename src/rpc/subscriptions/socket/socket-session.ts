@@ -1,7 +1,9 @@
 /**
- * JSON-RPC over one WebSocket. A message is answered like a body over HTTP, with the same limits and errors, and
- * may also subscribe. Messages do not wait for each other. A client that does not read its notifications is
- * closed, so that nothing is kept for it without end.
+ * JSON-RPC session on one WebSocket.
+ *
+ * A message is handled like an HTTP body, with the same limits and errors, and may also subscribe. Messages
+ * are processed concurrently. A caller that does not read its notifications is disconnected, so that its
+ * buffer stays bounded.
  */
 import type { Burst } from '#chain/block/head-context.ts'
 import { type Parts, sizeOf } from '#lib/bytes.ts'
@@ -38,23 +40,32 @@ const BUFFERED_BYTES_MAX = 128 * 1024 * 1024
 const UNREAD_BYTES_MAX = subscriptionLimits.unreadNotificationsBytesMax.value
 const PARSE_ERROR = errorText('null', { code: CODE.parse, message: 'parse error' })
 
-/** Codes of RFC 6455 §7.4.1, and 1013 of IANA's registry: try again later. */
+/**
+ * WebSocket close codes and reasons. The codes are from RFC 6455 §7.4.1, except 1013 (try again later) from
+ * the IANA registry.
+ */
 const FAREWELLS = {
   slow: [1013, 'notifications are not read fast enough'],
-  missed: [1013, 'notifications would be missing, subscribe again'],
+  missed: [1013, 'notifications were missed, subscribe again'],
   failed: [1011, 'a request failed'],
-  draining: [1001, 'this server stops'],
-  malformed: [1000, ''], // as geth: the next message may be the rest of a broken one
+  draining: [1001, 'server is shutting down'],
+  malformed: [1000, ''], // as in geth: the next message may be the remainder of a malformed one
 } as const satisfies Record<CloseReason, readonly [code: number, text: string]>
 
 export interface SocketParts {
   readonly answer: AnswerBody
-  /** Charges a call that a subscription makes for its user. An error refuses it. */
+  /**
+   * Charges the caller for a call that a subscription makes on its behalf. Returns an error to reject the
+   * call.
+   */
   readonly charge?: (body: Uint8Array) => RpcError | undefined
   readonly events: ChainEvents
-  /** Undefined at a replica, which does not hear of them. */
+  /** Undefined on a replica, which receives no pending transactions. */
   readonly pending?: PendingEvents | undefined
-  /** Of a gateway that shares its head: whether it gets a read grant in time. */
+  /**
+   * Set on a gateway that shares its head with a group. Resolves with whether it obtains a read lease in
+   * time.
+   */
   readonly isCurrent?: ((signal: AbortSignal) => Promise<boolean>) | undefined
   readonly gate: RpcGate
   readonly clock: Clock
@@ -66,11 +77,11 @@ export interface SocketParts {
 interface SessionParts extends SocketParts {
   readonly collected: Room
   readonly together: WebSocketServer['together']
-  /** Sessions that got notifications in this turn. */
+  /** Sessions that queued notifications in this event loop turn. */
   readonly notified: SocketSession[]
 }
 
-/** Adds what all sessions of a server share. */
+/** Extends `deps` with the state that all sessions of a server share. */
 export function sessionParts(
   parts: SocketParts,
   together: SessionParts['together'] = (run) => run(),
@@ -79,7 +90,7 @@ export function sessionParts(
 }
 
 type Calls = Extract<Body, { kind: 'calls' }>
-/** An answer that the session produces itself. */
+/** A response that the session produces itself, or undefined for a call that goes to the handler. */
 type Own = SubscriptionAnswer | undefined
 
 export class SocketSession {
@@ -88,21 +99,24 @@ export class SocketSession {
   readonly #parts: SessionParts
   readonly #subscriptions: SocketSubscriptions
   readonly #gone = new AbortController()
-  /** Callbacks of answers that the operating system may not have accepted yet. */
+  /** The `sent` callbacks of responses that the operating system may not have accepted yet. */
   #sent: (() => void)[] = []
-  /** Of the messages of this turn. */
+  /** Shared by the messages that arrive in this turn. */
   #burst: Burst | undefined
   #underWay = 0
   #isDraining = false
   #isClosed = false
-  /** Bytes of notifications, less all bytes that the client has read since. Other unread bytes belong to answers. */
+  /**
+   * Bytes of notifications, minus all bytes that the caller has read since. Other unread bytes belong to
+   * responses.
+   */
   #notifiedBytes = 0
-  /** After the last write. */
+  /** The socket's unread bytes after the last write. */
   #unreadBytes = 0
-  /** Notifications of this turn. They leave together, because a write costs far more than its bytes. */
+  /** Notifications of this turn. They are sent together, because a write has a high fixed cost. */
   #unsent: Parts[] | undefined
 
-  /** @param ended called once, when the connection is closed */
+  /** @param onClose called once, when the connection is closed */
   constructor(socket: ServedWebSocket, gate: MessageGate, parts: SessionParts, ended: () => void) {
     this.#socket = socket
     this.#gate = gate
@@ -131,7 +145,7 @@ export class SocketSession {
     })
     socket.onLost(() => {
       this.#isClosed = true
-      this.#gone.abort('the connection is lost')
+      this.#gone.abort('connection lost')
       this.#subscriptions.closeAll()
       ended()
     })
@@ -155,7 +169,7 @@ export class SocketSession {
         error: messageOf(thrown),
         code: faultCode(thrown),
       })
-      this.#close('failed') // its client would wait for an answer
+      this.#close('failed') // otherwise the caller would wait for a response forever
     } finally {
       this.#underWay--
       this.#gate.left(bytes.length)
@@ -163,7 +177,10 @@ export class SocketSession {
     }
   }
 
-  /** Subscriptions begin before the other calls of a batch are read, so that no block falls between them. */
+  /**
+   * Handles one message. Its subscriptions start before its other calls are executed, so that no block falls
+   * between them.
+   */
   async #answer({ batch, items }: Calls, bytes: Uint8Array): Promise<void> {
     const begun = items.map(async (item): Promise<Own> => {
       if (item.kind === 'refused') return { json: item.json, granted: undefined }
@@ -183,13 +200,16 @@ export class SocketSession {
       return item.kind === 'call' && item.call.notification ? [] : texts.splice(0, 1)
     })
     this.#send(asMessage(joined, batch))
-    // These notifications count as part of the answer, because resuming from a cursor may produce many.
+    // These notifications count as part of the response, because resuming from a cursor may produce many.
     for (const notification of this.#subscriptions.release(granted)) this.#send(notification)
     if (sent !== undefined) this.#sent.push(sent)
     this.#confirm()
   }
 
-  /** A request that a subscription makes counts as its client's, until its answer is whole. */
+  /**
+   * Executes a call on behalf of a subscription. It counts towards the caller's limits until its response is
+   * complete.
+   */
   async #askFor(call: Call, signal: AbortSignal): Promise<Parts> {
     const body = bodyOf([call], false)
     const error = this.#parts.charge?.(body) ?? this.#gate.enter(body.length)
@@ -204,7 +224,10 @@ export class SocketSession {
     }
   }
 
-  /** A message of a later turn must not join it: its client may have seen a later head elsewhere. */
+  /**
+   * Returns the burst of this turn. A later message must not join it, because its caller may have seen a
+   * newer head elsewhere.
+   */
   #burstNow(): Burst {
     if (this.#burst === undefined) void Promise.resolve().then(() => (this.#burst = undefined))
     return (this.#burst ??= { head: undefined })
@@ -228,7 +251,7 @@ export class SocketSession {
     this.#socket.send(...messages)
   }
 
-  /** After each write. */
+  /** Updates the unread byte counts. Call it after each write. */
   #countUnread(): void {
     this.#unreadBytes = this.#socket.unreadBytes()
     this.#notifiedBytes = Math.min(this.#notifiedBytes, this.#unreadBytes)

@@ -6,7 +6,7 @@ import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import { cursorText } from '#rpc/subscriptions/resume/cursor.ts'
 import { createSocketSubscriptions, HELD_BYTES_MAX } from './socket-subscriptions.ts'
 
-test('a replay that does not fit beside others is refused for now, and its connection stays', async () => {
+test('a replay that exceeds the shared buffer gets a retryable error, and its connection stays open', async () => {
   const block = { number: 1, hash: `0x${'1'.repeat(64)}` } as BlockRef
   const place = { position: 1, head: block }
   const at = { from: place, to: place, block, isRemoved: false, logIndex: 0 }

@@ -1,6 +1,6 @@
 /**
- * The subscriptions of one WebSocket. An answer that names a subscription comes before its first notification. So
- * notifications are held from the call until its answer is sent.
+ * Manages the subscriptions of one WebSocket. The response with a subscription's id must precede its first
+ * notification, so notifications are held back until that response has been sent.
  */
 import { type Parts, sizeOf, toHex, utf8 } from '#lib/bytes.ts'
 import type { Random } from '#io/random.ts'
@@ -39,15 +39,21 @@ export function isSubscriptionCall({ method }: Pick<Call, 'method'>): boolean {
 }
 
 export interface SocketSubscriptions {
-  /** For a call of `isSubscriptionCall`. A subscription begins at once, and its answer may have to wait. */
+  /**
+   * Handles a call for which `isSubscriptionCall` is true. A subscription starts immediately, but its
+   * response may be delayed.
+   */
   answer(call: Call): Promise<SubscriptionAnswer>
-  /** The answer with these new subscriptions has been sent. @returns their first notifications */
+  /**
+   * Marks the response with these new subscription ids as sent, and returns the notifications that were held
+   * back for them.
+   */
   release(granted: readonly string[]): readonly Parts[]
   closeAll(): void
 }
 
 export interface SubscriptionAnswer {
-  /** The response object; none for a notification. */
+  /** The response object, or undefined if the call was a notification. */
   readonly json: string | undefined
   /** The id of a new subscription. */
   readonly granted: string | undefined
@@ -62,13 +68,16 @@ interface Granted {
 export interface SocketSubscriptionsParts {
   readonly events: ChainEvents
   readonly pending?: PendingEvents | undefined
-  /** False if other gateways may have shown later heads: the first events would then be a step back. */
+  /**
+   * Resolves with false if other gateways may have served later heads, in which case the first events would
+   * go backwards.
+   */
   readonly mayBegin?: (() => Promise<boolean>) | undefined
   readonly random: Random
   readonly gate: Pick<MessageGate, 'client' | 'subscribe' | 'ended'>
   readonly send: (notification: Parts) => void
   readonly lost: Consumer['lost']
-  /** For traces, which are as long as answers. */
+  /** Used by `traceChain`, whose notifications are as large as responses. */
   readonly traces: Omit<TraceChainParts, 'signal'> & TraceReader
 }
 
@@ -84,21 +93,24 @@ export function createSocketSubscriptions({
 }: SocketSubscriptionsParts): SocketSubscriptions {
   /** The function that ends each subscription, by id. */
   const open = new Map<string, () => void>()
-  /** Notifications of subscriptions whose ids the client does not know yet. */
+  /** Notifications of subscriptions whose ids have not been sent to the caller yet. */
   const held = new Map<string, Parts[]>()
   let heldBytes = 0
-  /** Ids of the traceChain subscriptions that have not told their last block. */
+  /** Ids of the `traceChain` subscriptions that have not yet sent their last block. */
   const tracing = new Set<string>()
-  /** Subscriptions that resume. One is `crowded` if its replay did not fit beside the others. */
-  const replays = new Map<string, 'running' | 'crowded'>()
+  /**
+   * Subscriptions that are resuming. One is `overflowed` if its replay did not fit into the buffer with the
+   * others.
+   */
+  const replays = new Map<string, 'running' | 'overflowed'>()
   const hold = (id: string, notification: Parts, waiting: Parts[]): void => {
-    if (replays.get(id) === 'crowded') return
+    if (replays.get(id) === 'overflowed') return
     waiting.push(notification)
     heldBytes += sizeOf(notification)
     if (heldBytes <= HELD_BYTES_MAX) return
     if (!replays.has(id)) return lost('behind')
-    // Closing would not help: the client would resume all of them together again.
-    replays.set(id, 'crowded')
+    // Closing the connection would not help: the caller would resume all its subscriptions together again.
+    replays.set(id, 'overflowed')
     letGo(id)
     held.set(id, [])
   }
@@ -114,23 +126,26 @@ export function createSocketSubscriptions({
     const wanted = subscribed(method, params)
     const behind = typeof cursor === 'string' ? cursorParam(cursor, 1) : undefined
     if (wanted.kind === 'newPendingTransactions' && pending === undefined)
-      throw failed('methodNotFound', 'a replica hears of no pending transactions: subscribe at a gateway')
+      throw failed(
+        'methodNotFound',
+        'pending transactions are not available on a replica: subscribe at a gateway',
+      )
     if (mayBegin !== undefined && wanted.kind !== 'newPendingTransactions' && !(await mayBegin()))
-      throw failed('limit', 'this gateway does not know the current head now, try again')
+      throw failed('limit', 'gateway cannot confirm the current head, try again')
     if (open.size >= SUBSCRIPTIONS_MAX)
       throw failed('limit', `too many subscriptions on this connection (max ${SUBSCRIPTIONS_MAX})`)
     if (wanted.kind === 'traceChain' && tracing.size >= TRACE_CHAINS_MAX)
       throw failed(
         'limit',
-        'this connection traces another range of blocks: wait for its end, or unsubscribe',
+        'a traceChain subscription is already running on this connection: wait for it to finish, or unsubscribe',
       )
-    const callBytes = requestText.length // the text would keep its whole message in memory
+    const callBytes = requestText.length // retaining the text itself would keep its whole message in memory
     const refusal = gate.subscribe(callBytes)
     if (refusal !== undefined) throw new RpcFailure(refusal)
     const id = randomId(random)
     held.set(id, [])
     if (wanted.kind === 'traceChain') return traceChain(id, wanted, callBytes)
-    // A copy this short lies in V8's heap, and takes half the memory.
+    // A copy this short lives on V8's heap, which halves its memory use.
     const own = utf8(`${id}","result":`).slice()
     let mayBeHeld = true
     const tell = (result: Uint8Array, at?: Cursor): void => {
@@ -149,7 +164,7 @@ export function createSocketSubscriptions({
       gate.ended(callBytes)
     })
     if (behind !== undefined) await resume(id, wanted as ChainWish, consumer, behind)
-    // Wait, so that the client is notified of the next transaction that it sends.
+    // Wait, so that the caller is notified of the next transaction that it sends.
     if (wanted.kind === 'newPendingTransactions') await pending?.begun()
     return { result: JSON.stringify(id), granted: id }
   }
@@ -181,7 +196,7 @@ export function createSocketSubscriptions({
     wanted: Subscribed,
     consumer: Consumer & { tell(result: Uint8Array): void },
   ): (() => void) => {
-    // Granted and silent, as on a geth that follows the Engine API.
+    // Accepted but never notified, as on a geth that is driven by the Engine API.
     if (wanted.kind === 'syncing') return () => {}
     if (wanted.kind === 'newPendingTransactions')
       return (pending as PendingEvents).open(wanted.full ? 'whole' : 'hash', consumer)
@@ -191,7 +206,7 @@ export function createSocketSubscriptions({
   const resume = async (id: string, wanted: ChainWish, consumer: Consumer, cursor: Cursor): Promise<void> => {
     replays.set(id, 'running')
     const outcome = await events.resume(id, interestOf(wanted), consumer, cursor)
-    const isCrowded = replays.get(id) === 'crowded'
+    const isCrowded = replays.get(id) === 'overflowed'
     replays.delete(id)
     if (outcome === 'resumed' && !isCrowded) return
     end(id)
@@ -245,7 +260,7 @@ function interestOf(wanted: ChainWish): Interest {
 
 type ChainWish = Exclude<Subscribed, { kind: 'syncing' | 'newPendingTransactions' }>
 
-/** 128 random bits in hex without leading zeros, as geth's. */
+/** Generates a subscription or filter id as geth does: 128 random bits in hex, without leading zeros. */
 export function randomId(random: Random): string {
   return toHex(random.bytes(ID_BYTES)).replace(/^0x0+/, '0x')
 }

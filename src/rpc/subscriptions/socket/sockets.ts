@@ -1,4 +1,4 @@
-/** WebSockets on the port of HTTP: a request to upgrade opens a session, any other one goes to the HTTP handler. */
+/** Serves JSON-RPC over WebSockets on the HTTP port. */
 import {
   type HttpHandler,
   type HttpRequest,
@@ -9,12 +9,15 @@ import {
 import type { ServedWebSocket, WebSocketServer } from '#io/net/web-socket.ts'
 import { sessionParts, type SocketParts, SocketSession } from './socket-session.ts'
 
-/** Gives the socket and the parts that a session uses in place of these. */
+/** Hook that may replace the socket and dependencies of a new session, based on its upgrade request. */
 type SocketGuard = (
   request: HttpRequest,
   ...own: [ServedWebSocket, SocketParts]
 ) => [ServedWebSocket, SocketParts]
 
+/**
+ * Wraps an HTTP handler so that a WebSocket upgrade on `/` opens a session. All other requests go to `http`.
+ */
 export function withSockets(
   http: HttpHandler,
   parts: SocketParts,

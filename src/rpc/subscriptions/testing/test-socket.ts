@@ -1,19 +1,19 @@
-/** The WebSocket of a user, whose messages and farewell a test reads. */
+/** Fake WebSocket for tests, which records the messages and close frames that the server sends. */
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { ServedWebSocket } from '#io/net/web-socket.ts'
 
 export interface TestSocket extends ServedWebSocket {
-  /** Parsed messages to the user. */
+  /** The messages sent to the caller, parsed. */
   readonly got: unknown[]
   readonly closed: (readonly [code: number, reason: string])[]
-  /** What the user has not read. */
+  /** Number of bytes that the caller has not read. */
   unread: number
   say(message: unknown): void
   drain(): void
   leave(): void
 }
 
-/** The request that a test's WebSocket began with. */
+/** The upgrade request that opens a test WebSocket. */
 export const UPGRADE = { method: 'GET', headers: {}, remote: '10.0.0.1' }
 
 export function createTestSocket(): TestSocket {

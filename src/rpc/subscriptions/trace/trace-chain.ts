@@ -1,7 +1,10 @@
 /**
- * `debug_subscribe` `traceChain` (eth/tracers/api.go): the traces of a range of blocks, one notification a block. It
- * asks as any user does, so each block may be traced by another replica. The next block is asked for when the client
- * has taken the last one: a slow reader holds the traces of one block.
+ * The `traceChain` subscription of `debug_subscribe` (geth's eth/tracers/api.go): traces a range of blocks,
+ * with one notification per block.
+ *
+ * It sends ordinary JSON-RPC requests, so each block may be traced by a different replica. The next block is
+ * requested only after the caller has read the previous one, so a slow reader buffers the traces of just one
+ * block.
  */
 import { BLOCK_READ_TIMEOUT_MS } from '#rpc/subscriptions/limits.ts'
 import { fromUtf8, joinParts, type Parts, utf8 } from '#lib/bytes.ts'
@@ -14,13 +17,13 @@ import { CODE, failed, resultText, type RpcError, RpcFailure } from '#rpc/errors
 
 const RETRY_PAUSE_MS = 250
 const UNREAD_PAUSE_MS = 20
-/** A result in its response. */
+/** The text before and after the result in a response. */
 const [BEFORE = '', AFTER = ''] = resultText('1', '|').split('|')
-/** geth's numbers for tags, which its messages show. */
+/** geth's numeric values of block tags, which appear in its error messages. */
 const TAG_NUMBERS = { pending: -1, latest: -2, finalized: -3, safe: -4, earliest: -5 } as const
 
 export interface TraceChainParts {
-  /** Gives the whole response within the limits of the subscriber's own requests. */
+  /** Executes a call within the subscriber's own request limits and returns the complete response. */
   readonly ask: (call: Call, signal: AbortSignal) => Promise<Parts>
   readonly clock: Clock
   /** Aborted when the subscription ends. */
@@ -28,7 +31,7 @@ export interface TraceChainParts {
 }
 
 export interface TraceReader {
-  /** The client knows the subscription's id, and has taken all that was sent. */
+  /** Returns true if the caller has received the subscription id and read everything sent so far. */
   isReady(): boolean
   tell(result: Parts): void
 }
@@ -41,9 +44,10 @@ interface Block {
 }
 
 /**
- * Checks the range.
- * @returns a function that sends the traces. It rejects if a block cannot be read or has left the chain, and
- * when the subscription ends
+ * Validates the block range of a `traceChain` subscription.
+ *
+ * @returns a function that sends the traces. It rejects if a block cannot be read or is reorged out, or when
+ *   the subscription ends.
  * @throws RpcFailure
  */
 export async function openTraceChain(
@@ -57,14 +61,14 @@ export async function openTraceChain(
   return async ({ isReady, tell }) => {
     let parent: Block | undefined
     for (let number = from + 1; number <= to; number++) {
-      // Also after a block without transactions, so that others have their turn.
+      // Yield even after a block without transactions, so that other requests can run.
       do await parts.clock.sleep(isReady() ? 0 : UNREAD_PAUSE_MS, parts.signal)
       while (!isReady())
       const block = await patiently(() => blockAt({ kind: 'number', number }, parts), parts)
       if (parent !== undefined && block.parentHash !== parent.hash)
-        throw failed('server', `block #${number - 1} has left the chain`)
+        throw failed('server', `block #${number - 1} is no longer canonical`)
       parent = block
-      // As geth: the last block is always told, which shows that the range is done.
+      // As in geth, the last block is always sent, which signals that the range is complete.
       if (block.transactions.length === 0 && number < to) continue
       const traces = await tracesOf(block, config, parts)
       parts.signal.throwIfAborted()
@@ -86,7 +90,10 @@ function shown(place: NumberPlace): number | bigint {
   return place.kind === 'tag' ? TAG_NUMBERS[place.tag] : (place.exact ?? place.number)
 }
 
-/** As geth tells a failure: an error in the place of a trace, and null for the transactions after it. */
+/**
+ * Traces a block. A failure is reported as in geth: an error instead of a trace, and null for the remaining
+ * transactions.
+ */
 async function tracesOf(
   { hash, transactions }: Block,
   config: unknown,
@@ -115,7 +122,11 @@ async function patiently<T>(read: () => Promise<T>, { clock, signal }: TraceChai
   }
 }
 
-/** The JSON of a result, which is not parsed. @throws RpcFailure */
+/**
+ * Executes a call and returns the JSON bytes of its result without parsing them.
+ *
+ * @throws RpcFailure
+ */
 async function resultOf(
   method: string,
   params: readonly unknown[],

@@ -1,4 +1,7 @@
-/** A simulated world that runs while a test awaits, with one process and one disk for the test's own code. */
+/**
+ * Test fixture: a simulation that advances while the test awaits, with one process and a disk factory for the
+ * test's own code.
+ */
 import type { TestContext } from 'node:test'
 import { installCommittedCore } from '#cli/shared/core.ts'
 import { lifeIn } from '#sim/control/run-seed.ts'

@@ -1,4 +1,7 @@
-/** The configs of the chains that have recorded blocks. Each is right at its recorded blocks, and lacks later forks. */
+/**
+ * Chain configs for the chains that have recorded blocks. Each is correct at its recorded blocks, but lacks
+ * later forks.
+ */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { brotliDecompressSync } from 'node:zlib'
@@ -18,7 +21,7 @@ const CONFIGS: Readonly<Record<string, object>> = {
   'polygon-amoy': borConfig(80_002, { coinbase: { 0: '0x7ee41d8a25641000661b1ef5e6ae8a00400466b0' } }),
 }
 
-/** @param dir the folder of the recorded block */
+/** Returns the config of a recorded chain. @param dir the directory of the recorded block */
 export function recordedConfig(chain: string, dir: string): ChainConfig {
   return chain === 'polygon'
     ? recordedGenesis(dir).config

@@ -1,4 +1,7 @@
-/** Judges blocks of other chains that were recorded from JSON-RPC. Most have no state, and some only a part of the block. */
+/**
+ * Verifies blocks of other chains that were recorded over JSON-RPC. Most recordings have no state, and some
+ * have only part of the block.
+ */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { blockFromJson, receiptFromJson } from '#chain/block/block-json.ts'
@@ -42,10 +45,10 @@ interface RecordedCall {
   }[]
 }
 
-/** The only blocks of Polygon up to the last of them that change the state. */
+/** The only Polygon blocks that change the state, from genesis up to the last one listed. */
 const FROM_GENESIS = [64, 447]
 
-/** @throws AssertionError, Fault chain/* where a record and the rule set differ */
+/** Verifies one recording. @throws AssertionError or Fault chain/* if it contradicts the chain's rule set */
 export function judgeRpcRecord(record: RpcRecord, dir: string): Verdict {
   const { block, headers, receipts = [] } = record
   const config = recordedConfig(record.chain, dir)
@@ -58,7 +61,7 @@ export function judgeRpcRecord(record: RpcRecord, dir: string): Verdict {
   else if (block === undefined)
     return {
       kind: 'skipped',
-      why: 'it has no block: state syncs before Madhugiri are in none, and stay with the client',
+      why: 'it has no block: state syncs before Madhugiri are not part of any block, so the execution client serves them',
     }
   else if (block['stateRoot'] === undefined)
     assert.equal(toHex(commitToReceipts(receipts.map(receiptOf)).root), block['receiptsRoot'])
@@ -80,7 +83,7 @@ function judgeBlock(json: JsonObject, receipts: readonly JsonObject[], config: C
     block.transactions.map((one) => toHex(recoverSender(one) ?? assert.fail())),
     block.senders.map((one) => toHex(one)),
   )
-  // The parent is not recorded, so the gas limit is not judged.
+  // The parent is not recorded, so the gas limit is not checked.
   assert.equal(
     config.rulesAt(header.number, header.timestamp).set.headerDifference(header, header),
     undefined,
@@ -137,7 +140,10 @@ function executeFromGenesis(last: number, dir: string): void {
   }
 }
 
-/** The chain's own state receiver takes the recorded event in the form that a transaction of type 0x7f leaves of it. */
+/**
+ * Checks that Polygon's state receiver contract accepts the recorded event, as encoded in a transaction of
+ * type 0x7f.
+ */
 function judgeStateSync(header: Header, { to, input, changes }: RecordedCall, dir: string): void {
   const data = fromHex(input)
   const event = decodeRlp(data.subarray(100, 100 + Number(bigintFrom(data.subarray(68, 100))))) as RlpItem[]

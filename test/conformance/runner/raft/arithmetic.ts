@@ -1,4 +1,6 @@
-/** Plays the files about quorums and changes of membership. Their output is compared byte for byte. */
+/**
+ * Runs etcd's data-driven tests for quorums and membership changes. Their output is compared byte for byte.
+ */
 import {
   changed,
   type ChangeRefusal,
@@ -56,7 +58,7 @@ export function createChangePlayer(): (one: Case) => string[] {
   return (one) => {
     lastIndex++
     const way = valuesOf(one, 'autoleave')[0] === 'true' ? 'through' : WAYS[one.verb]
-    if (way === undefined) throw new Error('the command is unknown')
+    if (way === undefined) throw new Error('unknown command')
     const after = changed(membership, { way, seats: readSeats(one.input) })
     if (after === 'joint' && way === 'direct') return ["can't apply simple config change in joint config"]
     if (typeof after === 'string') return [REFUSALS[after]]

@@ -1,9 +1,12 @@
-/** Reads a data-driven file: a command line, lines of input, `----`, and the expected lines up to an empty one. */
+/**
+ * Parses a data-driven test file. Each case is a command line, input lines, `----`, and the expected output
+ * up to an empty line.
+ */
 
 export interface Case {
   readonly line: number
   readonly verb: string
-  /** In order. `a` has no values, `a=1` has one, `a=(1, 2)` has two. */
+  /** The command's arguments in order. `a` has no values, `a=1` has one, and `a=(1, 2)` has two. */
   readonly words: readonly { readonly name: string; readonly values: readonly string[] }[]
   readonly input: string
   readonly expected: readonly string[]
@@ -25,7 +28,7 @@ export function readCases(text: string): Case[] {
     if (command === '' || command.startsWith('#')) continue
     const line = at
     const input = until(() => lines[at] === RULE).join(' ')
-    // Output with empty lines stands between doubled rules.
+    // Output that contains empty lines is enclosed in doubled separators.
     const isDoubled = lines[at] === RULE
     const expected = isDoubled
       ? until(() => lines[at] === RULE && lines[at + 1] === RULE).slice(1)

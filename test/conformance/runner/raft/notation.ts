@@ -1,4 +1,4 @@
-/** Our values in the notation of the suite. */
+/** Converts between our Raft values and the notation of etcd's test files. */
 import type { Effects, Receipt } from '#control/raft/effects.ts'
 import { type Membership, type Seat, seatOf } from '#control/raft/membership.ts'
 import type { Body, Entry, EntryId, Message, SnapshotMark } from '#control/raft/messages.ts'
@@ -28,7 +28,7 @@ const MESSAGES = {
   readIndexReply: 'MsgReadIndexResp',
 } satisfies Record<Body['kind'], string>
 
-/** `v1 l2 r3`. An update (`u4`) changes no seat. */
+/** Parses role assignments such as `v1 l2 r3`. An update (`u4`) changes no role. */
 export function readSeats(text: string): Seat[] {
   return [...text.matchAll(/([vlr])(\d+)/g)].map(([, letter = '', id]) => ({
     id: Number(id),
@@ -36,7 +36,7 @@ export function readSeats(text: string): Seat[] {
   }))
 }
 
-/** The data of a change is its notation. */
+/** Formats a log entry. The data of a membership change is its notation. */
 export function entryText({ term, index, data, change }: Entry): string {
   return `${term}/${index} ${change === undefined ? `EntryNormal ${JSON.stringify(data)}` : data || 'EntryConfChangeV2'}`
 }

@@ -9,14 +9,14 @@ const quietly = (...commands: string[]): string =>
   ['log-level none', ...commands, 'log-level info'].map((command) => `${command}\n----\nok\n\n`).join('')
 const ELECTED = ['add-nodes 2 voters=(1,2) index=5', 'campaign 1', 'stabilize']
 
-test('the machine does what each file of the Raft suite expects', needs('etcd-raft'), () => {
+test('the Raft state machine passes every file of etcd’s suite', needs('etcd-raft'), () => {
   const dir = testData('etcd-raft')
   assert.ok(raftFiles(dir).length >= 33)
   for (const file of raftFiles(dir))
     assert.deepEqual(judgeRaftFile(readFileSync(join(dir, file), 'utf8')), { kind: 'passed' }, file)
 })
 
-test('a script fails for a wrong, a missing or a further line, and for an unknown command', () => {
+test('a script fails on a wrong, missing or extra line, and on an unknown command', () => {
   const kindOf = (end: string): string => judgeRaftFile(`${quietly(...ELECTED)}${end}\n`).kind
   const entry = '1/6 EntryNormal ""'
   assert.equal(kindOf(`raft-log 2\n----\nINFO prose\n${entry}`), 'passed')

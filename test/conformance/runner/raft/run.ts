@@ -1,4 +1,7 @@
-/** Judges `protocol/raft` by the data-driven files of etcd-io/raft. A file's first command tells its kind. */
+/**
+ * Tests our Raft implementation with the data-driven files of etcd-io/raft. A file's first command determines
+ * its kind.
+ */
 import { readdirSync } from 'node:fs'
 import { messageOf } from '#lib/fault.ts'
 import type { Verdict } from '#test/conformance/runner/run.ts'
@@ -6,7 +9,7 @@ import { createChangePlayer, playQuorum, WAYS } from './arithmetic.ts'
 import { type Case, readCases } from './cases.ts'
 import { Script } from './script.ts'
 
-/** Lines of the other implementation's logger. */
+/** Matches the log lines of etcd's implementation, which are not compared. */
 const PROSE = /^(ok$|$|(DEBUG|INFO|WARN|ERROR) |raft: cannot step)/
 
 export function raftFiles(dir: string): string[] {

@@ -1,4 +1,7 @@
-/** Plays a conversation with a cluster, command by command, and says what happened in the suite's notation. */
+/**
+ * Runs an interaction test against a Raft cluster, command by command, and prints the results in etcd's
+ * notation.
+ */
 import { type MembershipChange, seatOf } from '#control/raft/membership.ts'
 import { propose } from '#control/raft/proposals.ts'
 import type { Proposal } from '#control/raft/replication.ts'
@@ -20,7 +23,7 @@ export class Script {
     return level.toLowerCase() === 'none' ? lines.filter((line) => line === DROPPED) : lines
   }
 
-  /** Commands with output; undefined for the others. */
+  /** Runs a command that has output. Returns undefined for any other command. */
   #tell(one: Case): string[] | undefined {
     const [first, second = ''] = operandsOf(one)
     switch (one.verb) {
@@ -92,7 +95,7 @@ export class Script {
         (member().raft.timeoutTicks = Number(valuesOf(one, 'timeout')[0])),
     }
     const action = actions[one.verb]
-    if (action === undefined) throw new Error('the command is unknown')
+    if (action === undefined) throw new Error('unknown command')
     action()
     return []
   }
@@ -112,7 +115,7 @@ export class Script {
         )
       if (lines.length === before) return lines
     }
-    throw new Error('the cluster does not come to rest')
+    throw new Error('the cluster did not stabilize')
   }
 
   #deliverNamed(one: Case): string[] {

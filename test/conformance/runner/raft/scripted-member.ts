@@ -1,4 +1,7 @@
-/** Drives one production machine by hand: a script says when it takes its effects, writes and applies. */
+/**
+ * Drives the production Raft state machine step by step. The script decides when it handles effects, writes
+ * and applies.
+ */
 import { type Effects, takeEffects } from '#control/raft/effects.ts'
 import { NO_MEMBERS } from '#control/raft/membership.ts'
 import type { Entry, Message } from '#control/raft/messages.ts'
@@ -21,7 +24,7 @@ export interface Letter {
   readonly to: number
   readonly text: string
   readonly event: RaftEvent
-  /** From a member to itself: never dropped. */
+  /** True for a message from a member to itself, which is never dropped. */
   readonly isLocal: boolean
 }
 
@@ -80,7 +83,7 @@ export class ScriptedMember {
     return [`log is empty: first index=${baseIndex + 1}, last index=${baseIndex}`]
   }
 
-  /** No lines if there was nothing to do. */
+  /** Handles the pending effects and returns their output lines, or none if there was nothing to do. */
   handleEffects(): string[] {
     const lines = this.#role() === this.#shownRole ? [] : [this.#role()]
     this.#shownRole = this.#role()

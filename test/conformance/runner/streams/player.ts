@@ -1,6 +1,7 @@
 /**
- * Plays the steps of a scenario: blocks and heads go to an execution client, requests to the server that is
- * judged. Ids that the server makes are random, so the n-th one is written `$n` in requests and in messages.
+ * Plays the steps of a recorded scenario: blocks and heads go to an execution client, and requests go to the
+ * server under test. Subscription and filter ids are random, so the n-th one is written as `$n` in requests
+ * and messages.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fromRlp, keccak256, toRlp } from 'viem'
@@ -39,7 +40,7 @@ export class Player {
     this.#client = client
   }
 
-  /** Returns what came until the server was quiet. */
+  /** Plays one step, and returns the messages received until the server is idle. */
   async play(step: Step): Promise<Message[]> {
     if (step.connect !== undefined) await this.#connect(step.connect)
     if (step.close !== undefined) this.#sockets.get(step.close)?.removeAllListeners('close').close()
@@ -93,7 +94,7 @@ export class Player {
     if (status !== 'VALID') throw new Error(`${method}: ${JSON.stringify(answer)}`)
   }
 
-  /** Until `hoped` messages are there, or enough time has passed, and then nothing comes for a while. */
+  /** Waits for `expected` messages or a timeout, and then until no message has arrived for a while. */
   async #quiet(hoped: number): Promise<void> {
     const endMs = performance.now() + MESSAGES_WAIT_MS
     let [count, sinceMs] = [-1, 0]

@@ -6,7 +6,7 @@ import type { Message } from './scenario.ts'
 const told = (subscription: string, result: number): Message => ['a', { params: { subscription, result } }]
 const answer = (id: number): Message => ['a', { id }]
 
-test('the order counts within a subscription and within the answers, not between them', () => {
+test('message order matters within a subscription and among responses, but not between them', () => {
   const wanted = [told('$1', 1), told('$2', 2), answer(1), told('$1', 3), answer(2)]
   assert.equal(
     difference(wanted, [answer(1), answer(2), told('$2', 2), told('$1', 1), told('$1', 3)]),

@@ -1,7 +1,9 @@
 /**
- * Plays recorded scenarios to a cluster that follows a geth, each from genesis, and compares every message
- * (docs/conformance.md). The notifications of each subscription are in order, and so are the answers of each
- * connection. Between them the order is free, because geth itself varies it.
+ * Plays recorded scenarios from genesis against a cluster that follows geth, and compares every message
+ * (docs/conformance.md).
+ *
+ * The notifications of each subscription must be in order, and so must the responses on each connection.
+ * Their interleaving is not checked, because it varies in geth too.
  */
 import { randomBytes } from 'node:crypto'
 import { globSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -16,17 +18,17 @@ import { waitFor } from '#test/support/wait.ts'
 import { Player, type Server } from './player.ts'
 import { type Message, readScenario } from './scenario.ts'
 
-/** `geth` judges the runner itself. */
+/** The servers that can be tested. `geth` validates the runner itself. */
 export const SUBJECTS = ['gateway', 'replica', 'geth'] as const
 export type Subject = (typeof SUBJECTS)[number]
 
 const GAS_LIMIT = 60_000_000
 const SHOWN_CHARACTERS = 600
-/** A gateway listens before a replica holds a head that it can serve. */
+/** A gateway starts listening before any replica has a head that it can serve. */
 const ANSWER_WAIT_MS = 60_000
 
 const REWINDS = "the head of Drover's feed never moves back to an ancestor"
-const OF_GATEWAYS = 'only gateways hear of pending transactions and keep filters'
+const OF_GATEWAYS = 'only gateways receive pending transactions and keep filters'
 const SKIPPED: Readonly<Record<Subject, Readonly<Record<string, string>>>> = {
   geth: {},
   gateway: {
@@ -46,10 +48,16 @@ const SKIPPED: Readonly<Record<Subject, Readonly<Record<string, string>>>> = {
   },
 }
 
-/** Requests whose answers differ by intention (docs/errors.md), by scenario and id. They are sent, and not judged. */
+/**
+ * Requests whose responses differ on purpose (docs/errors.md), by scenario and id. They are sent but not
+ * compared.
+ */
 const INTENDED: Readonly<Record<string, { readonly ids: readonly number[]; readonly why: string }>> = {
-  'pending-transactions': { ids: [5], why: 'a gateway accepts a transaction that a client knows already' },
-  'trace-tracer-config': { ids: [19, 20, 21], why: 'tracers in JavaScript are refused' },
+  'pending-transactions': {
+    ids: [5],
+    why: 'a gateway accepts a transaction that the execution client already has',
+  },
+  'trace-tracer-config': { ids: [19, 20, 21], why: 'JavaScript tracers are rejected' },
 }
 
 export interface StreamsVerdict {
@@ -96,7 +104,7 @@ export async function playScenario(dir: string, file: string, subject: Subject):
   }
 }
 
-/** Each geth adds a listener that ends it with this process. */
+/** Each geth adds an exit listener that stops it with this process. */
 process.setMaxListeners(0)
 
 async function startClient(dir: string, genesisFile: string): Promise<GethNode> {
@@ -133,7 +141,7 @@ async function firstDifference(
   }
 }
 
-/** The first stream of messages that differs. */
+/** Describes the first stream of messages that differs, or returns undefined if all are equal. */
 export function difference(wanted: readonly Message[], got: readonly Message[]): string | undefined {
   const [ours, theirs] = [streamsOf(got), streamsOf(wanted)]
   for (const name of new Set([...theirs.keys(), ...ours.keys()]))

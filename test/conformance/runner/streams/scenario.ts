@@ -1,9 +1,12 @@
-/** A recorded scenario of geth-streams: what is done to a node, and every message that came back. */
+/**
+ * The format of a recorded geth-streams scenario: the actions applied to a node, and every message that it
+ * sent back.
+ */
 import { readFileSync } from 'node:fs'
 
 export type Hex = `0x${string}`
 
-/** One step does one thing. */
+/** Each step performs exactly one action. */
 export interface Step {
   /** Opens a WebSocket with this name. */
   readonly connect?: string
@@ -18,7 +21,7 @@ export interface Step {
   readonly send?: unknown
   /** The WebSocket that sends it, or `http`. */
   readonly on?: string
-  /** Messages that came before the next step. */
+  /** The messages received before the next step. */
   readonly got?: readonly Message[]
 }
 

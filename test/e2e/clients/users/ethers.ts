@@ -1,3 +1,4 @@
+/** The library compatibility workload (user.ts), written with ethers. */
 import { Contract, JsonRpcProvider, Wallet, WebSocketProvider } from 'ethers'
 import { erc20Abi } from 'viem'
 import type { Task, User } from './user.ts'

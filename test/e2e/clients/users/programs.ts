@@ -1,4 +1,7 @@
-/** The users that are programs of their own: Foundry's `cast`, and a script with web3.py. */
+/**
+ * The library compatibility workloads (user.ts) that run as separate programs: Foundry's `cast`, and a
+ * web3.py script.
+ */
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -44,7 +47,10 @@ export const web3Py: User = {
   send: (task) => runPython('send', task),
 }
 
-/** Without its cache, the second run asks again. Offline, it asks no service for the names of functions. */
+/**
+ * Runs `cast` without its cache, so that a second run sends its requests again, and offline, so that it does
+ * not look up function names.
+ */
 function runCast(line: string, url: string): Promise<string> {
   return run(CAST, line.split(' '), {
     ETH_RPC_URL: url,

@@ -1,4 +1,7 @@
-/** A program that uses one library as its users do. `npm run test:chaos -- libraries` runs it at geth and at a gateway. */
+/**
+ * The interface of a library compatibility workload: a program that uses one client library as an application
+ * would. `npm run test:chaos -- libraries` runs each against geth and against a gateway.
+ */
 import type { Hex } from 'viem'
 
 export interface Task {
@@ -6,9 +9,9 @@ export interface Task {
   readonly url: string
   readonly token: Hex
   readonly holder: Hex
-  /** Of a transaction in block 2. */
+  /** The hash of a transaction in block 2. */
   readonly hash: Hex
-  /** Of a rich account that has no tokens and has sent nothing. */
+  /** The private key of a funded account that has no tokens and has sent nothing. */
   readonly key: Hex
 }
 
@@ -16,11 +19,12 @@ export interface Task {
 export type Results = Record<string, unknown>
 
 export interface User {
-  /** While the chain stands still. One of the calls reverts. */
+  /** Runs read calls while no blocks are produced. One of the calls reverts. */
   read(task: Task): Promise<Results>
   /**
-   * While the chain grows: approves 7 tokens for the holder, with nonce, gas and fees from the library. Waits for the
-   * receipt, and for the event where the library can. No result depends on the block or the sender.
+   * Approves 7 tokens for the holder while the chain grows, letting the library choose nonce, gas and fees.
+   * Waits for the receipt, and for the event if the library supports that. No result depends on the block or
+   * the sender.
    */
   send(task: Task): Promise<Results>
 }

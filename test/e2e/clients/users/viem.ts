@@ -1,3 +1,4 @@
+/** The library compatibility workload (user.ts), written with viem. */
 import { createWalletClient, erc20Abi as abi, http, publicActions, webSocket } from 'viem'
 import { privateKeyToAccount } from 'viem/accounts'
 import { localhost } from 'viem/chains'

@@ -1,3 +1,4 @@
+/** The library compatibility workload (user.ts), written with web3.js. */
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { erc20Abi } from 'viem'
@@ -37,7 +38,7 @@ export const web3Js: User = {
   },
 }
 
-/** Without types, because the package is not one of the project's. */
+/** Connects web3.js. It is untyped, because the package is not a dependency of this project. */
 function connect({ url, key, token }: Task) {
   const { Web3, WebSocketProvider } = createRequire(join(LIBRARIES, 'package.json'))('web3')
   const { eth } = new Web3(

@@ -1,6 +1,7 @@
 /**
- * Each state that the page of a cluster can name, brought about with real processes. `verdicts.e2e.test.ts` checks
- * the words, and `npm run test:chaos -- verdicts` the time until they appear.
+ * Test cases that trigger each cluster state that the dashboard can report, with real processes.
+ * `verdicts.e2e.test.ts` checks the wording of the verdicts, and `npm run test:chaos -- verdicts` checks how
+ * soon they appear.
  */
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -17,31 +18,34 @@ import { BLOCK_TIME_MS, PATIENCE_MS, type Stage, TRIM_SECRET } from './stage.ts'
 /** More code than EIP-170 allows. */
 const DEPLOYS_28_KB = '0x6170005ff3'
 const BLOCKS_MISSED = 600
-/** With a smaller lag, the page may never show it. The replica is then made to miss blocks again. */
+/** The dashboard may never show a smaller lag. In that case the replica is made to miss blocks again. */
 const BLOCKS_BEHIND_MIN = 100
 const TRIES_MAX = 5
 const THROTTLE = { runsMs: 30, pausesMs: 170 }
 const MAINTENANCE_MS = 1_000
-const WELL = /^All is well$/
-const OLD_BLOCK = /^Users can read up to block [\d,]+/
+const WELL = /^Healthy$/
+const OLD_BLOCK = /^Reads are served at block [\d,]+/
 
 export interface Scene {
-  /** The verdict that the scene waits for before it begins; "All is well" by default. */
+  /** The verdict to wait for before the case starts. Default: the healthy verdict. */
   readonly after?: RegExp
-  /** Resolves when the cause is there. */
+  /** Injects the fault, and resolves once it is in effect. */
   readonly begin: () => unknown
   readonly end?: () => unknown
   readonly title: RegExp
   readonly effect?: RegExp
-  /** The cause must last this long before it is the state, by the definition of the state. */
+  /** How long the fault must last before it counts as this state, by the state's definition. */
   readonly lastsMs?: number
-  /** `drover status` cannot be compared: no gateway answers, the gateway does not know it, or it soon passes. */
+  /**
+   * True if `drover status` cannot be compared: no gateway responds, the gateway cannot see the state, or the
+   * state passes quickly.
+   */
   readonly isOnlyOnPage?: boolean
 }
 
 type Scenes = Readonly<Record<string, Scene>>
 
-/** In the order in which they must be played. */
+/** Returns the cases, in the order in which they must run. */
 export function scenesOf(stage: Stage): Scenes {
   return {
     ...absences(stage),
@@ -52,7 +56,11 @@ export function scenesOf(stage: Stage): Scenes {
   }
 }
 
-/** @param seen runs while the state lasts, with the time from the state's beginning to its verdict */
+/**
+ * Runs one case: injects its fault, waits for the verdict, and removes the fault.
+ *
+ * @param seen runs while the state lasts, and receives the time from the start of the state to its verdict
+ */
 export async function play(
   scene: Scene,
   { page }: Stage,
@@ -73,31 +81,31 @@ function absences(stage: Stage): Scenes {
   const { cluster, miner, anvil } = stage
   const { r1, r2, r3, gateway } = membersOf(stage)
   const signalClient = (signal: NodeJS.Signals) => () => process.kill(anvil.pid as number, signal)
-  const twoAnswer = /2 of 3 replicas answer\.$/
+  const twoAnswer = /2 of 3 replicas are serving\.$/
   return {
-    'the gateway is paused': { ...pause(gateway), title: /^The gateway is gone$/, isOnlyOnPage: true },
-    'the gateway is killed': { ...kill(gateway), title: /^The gateway is gone$/, isOnlyOnPage: true },
-    'a replica is paused': { ...pause(r2), title: /^r2 is gone$/, effect: twoAnswer },
-    'a replica is killed': { ...kill(r2), title: /^r2 is gone$/, effect: twoAnswer },
-    'all replicas are paused': { ...pause(r1, r2, r3), title: /^No replica can answer$/ },
+    'the gateway is paused': { ...pause(gateway), title: /^Gateway is down$/, isOnlyOnPage: true },
+    'the gateway is killed': { ...kill(gateway), title: /^Gateway is down$/, isOnlyOnPage: true },
+    'a replica is paused': { ...pause(r2), title: /^Replica r2 is down$/, effect: twoAnswer },
+    'a replica is killed': { ...kill(r2), title: /^Replica r2 is down$/, effect: twoAnswer },
+    'all replicas are paused': { ...pause(r1, r2, r3), title: /^No replica is available$/ },
     'one of two masters is killed': {
       ...kill(cluster.master),
-      title: /^m1 is gone$/,
+      title: /^Master m1 is down$/,
       effect: /Another master/,
     },
     'all masters are paused': {
       ...pause(...cluster.masters),
-      title: /^All masters are gone$/,
+      title: /^All masters are down$/,
       effect: OLD_BLOCK,
     },
-    'the feed host is killed': { ...kill(cluster.feed), title: /^The feed stands still$/, effect: OLD_BLOCK },
-    'the client is paused': {
+    'the feed host is killed': { ...kill(cluster.feed), title: /^Feed stalled$/, effect: OLD_BLOCK },
+    'the execution client is paused': {
       ...{ begin: signalClient('SIGSTOP'), end: signalClient('SIGCONT') },
-      ...{ title: /^The execution client is gone$/, effect: OLD_BLOCK },
+      ...{ title: /^Execution client is down$/, effect: OLD_BLOCK },
     },
-    'the client has no new block': {
+    'the execution client has no new block': {
       ...{ begin: () => miner.stop().then(() => anvil.mine()), end: () => miner.start() },
-      ...{ title: /^The chain stands still$/, effect: OLD_BLOCK, lastsMs: 5 * BLOCK_TIME_MS },
+      ...{ title: /^Chain stalled$/, effect: OLD_BLOCK, lastsMs: 5 * BLOCK_TIME_MS },
     },
   }
 }
@@ -112,16 +120,16 @@ function shortages(stage: Stage): Scenes {
       'the disk of a replica is full': {
         async begin() {
           disk.fill()
-          await logs(r1, 'store/disk-low') // the store has room of its own for a while
+          await logs(r1, 'store/disk-low') // the store has spare capacity of its own for a while
         },
         ...{ end: () => disk.empty(), title: /^r1: the disk is full$/ },
       },
     }),
     'a replica has too little memory': {
       ...restart(r2, [...r2.args, '--max-memory', '128MiB']),
-      ...{ title: /^r2: memory is short$/, effect: /^New requests are refused/ },
+      ...{ title: /^r2: memory is low$/, effect: /^Rejecting new requests/ },
     },
-    'a maintenance takes longer than was said': {
+    'maintenance takes longer than announced': {
       async begin() {
         writeFileSync(atWork, '')
         maintenance = DroverProcess.run(
@@ -129,18 +137,21 @@ function shortages(stage: Stage): Scenes {
           ...['--alert-after', `${MAINTENANCE_MS}ms`],
           ...['--', 'sh', '-c', 'while [ -e "$0" ]; do sleep 0.1; done', atWork],
         )
-        await logs(cluster.master, 'maintenance begins')
+        await logs(cluster.master, 'maintenance started')
       },
       async end() {
         rmSync(atWork)
         await maintenance
       },
-      ...{ title: /^m1 and m2: maintenance .* longer than was said$/, lastsMs: MAINTENANCE_MS },
+      ...{ title: /^m1 and m2: maintenance .* longer than announced$/, lastsMs: MAINTENANCE_MS },
     },
   }
 }
 
-/** One replica of three is no majority, and this gateway has no master that could confirm its head. */
+/**
+ * Stalls the served head: one replica of three is not a majority, and this gateway has no master to confirm
+ * its head.
+ */
 function heldHead(stage: Stage): Scenes {
   const { r2, r3, gateway } = membersOf(stage)
   const withoutMasters = restart(gateway, gateway.args.toSpliced(gateway.args.indexOf('--masters'), 2))
@@ -149,7 +160,7 @@ function heldHead(stage: Stage): Scenes {
     'too few replicas confirm a new head': {
       async begin() {
         await withoutMasters.begin()
-        await waitFor('all replicas to be asked', PATIENCE_MS, async () => {
+        await waitFor('all replicas to be routable', PATIENCE_MS, async () => {
           const { replicas } = await fetchStatus(stage.cluster.gateway.url)
           return replicas.every(({ routable }) => routable) || undefined
         })
@@ -160,7 +171,7 @@ function heldHead(stage: Stage): Scenes {
         two.end()
         await withoutMasters.end()
       },
-      ...{ title: /^gateway: the served head stands still/, effect: OLD_BLOCK, isOnlyOnPage: true },
+      ...{ title: /^gateway: the served head is stalled/, effect: OLD_BLOCK, isOnlyOnPage: true },
     },
   }
 }
@@ -168,7 +179,7 @@ function heldHead(stage: Stage): Scenes {
 function backlogs(stage: Stage): Scenes {
   const { cluster, anvil } = stage
   const [masters, r2] = [pause(...cluster.masters), pause(membersOf(stage).r2)]
-  // At full speed it may catch up between two updates of the page.
+  // At full speed the replica could catch up between two dashboard updates.
   const slowR2 = throttle(membersOf(stage).r2)
   const mine = () => anvil.rpc('anvil_mine', `0x${BLOCKS_MISSED.toString(16)}`)
   const published = () =>
@@ -177,7 +188,7 @@ function backlogs(stage: Stage): Scenes {
       return mined - Number(await result(cluster.gateway.url, 'eth_blockNumber')) < 3 || undefined
     })
   const lagOfR2 = () =>
-    waitFor('r2 to be back', PATIENCE_MS, async () => {
+    waitFor('r2 to reconnect', PATIENCE_MS, async () => {
       const { head, replicas } = await fetchStatus(cluster.gateway.url)
       const line = replicas[1]
       if (line === undefined || line.phase === 'away') return undefined
@@ -192,7 +203,11 @@ function backlogs(stage: Stage): Scenes {
         masters.end()
       },
       end: published,
-      ...{ title: /^The masters catch up/, effect: /the client is [\d,]+ blocks? ahead/, isOnlyOnPage: true },
+      ...{
+        title: /^Masters are catching up/,
+        effect: /the execution client is [\d,]+ blocks? ahead/,
+        isOnlyOnPage: true,
+      },
     },
     'a replica has missed many blocks': {
       async begin() {
@@ -206,15 +221,15 @@ function backlogs(stage: Stage): Scenes {
         }
       },
       end: slowR2.end,
-      ...{ after: /^r2 is gone$/, title: /^r2 catches up/, isOnlyOnPage: true },
+      ...{ after: /^Replica r2 is down$/, title: /^Replica r2 is catching up/, isOnlyOnPage: true },
     },
   }
 }
 
-/** The cluster does not recover from these. Each is graver than the one before. */
+/** Returns the cases that the cluster does not recover from, in order of increasing severity. */
 function lasting({ cluster, anvil }: Stage): Scenes {
-  const short = /^r1, r2 and r3: the feed covers this store for a short time only$/
-  const refused = /^The masters take no new block$/
+  const short = /^r1, r2 and r3: feed retention is low$/
+  const refused = /^Masters stalled$/
   return {
     'the feed has dropped its older half': {
       async begin() {
@@ -233,9 +248,9 @@ function lasting({ cluster, anvil }: Stage): Scenes {
       },
       ...{ after: short, title: refused, effect: OLD_BLOCK },
     },
-    'the client is killed': {
+    'the execution client is killed': {
       ...{ after: refused, begin: () => anvil.stop() },
-      ...{ title: /^The execution client is gone$/, effect: OLD_BLOCK },
+      ...{ title: /^Execution client is down$/, effect: OLD_BLOCK },
     },
   }
 }
@@ -256,7 +271,7 @@ function pause(...members: readonly DroverProcess[]) {
   }
 }
 
-/** Lets a member run for a small share of the time, in pauses that are too short to count as an absence. */
+/** Throttles a member to a small share of the time, with pauses too short for it to count as down. */
 function throttle(member: DroverProcess) {
   let timer: NodeJS.Timeout | undefined
   const run = (): void => {
@@ -275,7 +290,7 @@ function throttle(member: DroverProcess) {
   }
 }
 
-/** Runs a member with other arguments for one scene. */
+/** Runs a member with different arguments for one case. */
 function restart(member: DroverProcess, args: readonly string[]) {
   const other = new DroverProcess(...args)
   return {

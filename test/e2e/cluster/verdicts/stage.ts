@@ -1,4 +1,4 @@
-/** A cluster of seven members with an open page, on which the scenes of `scenes.ts` are played. */
+/** Test fixture for the verdict cases (cases.ts): a cluster of seven members with an open dashboard. */
 import { join } from 'node:path'
 import { followDocument, readDocument } from '#cli/dashboard/remote-document.ts'
 import type { Verdict } from '#dashboard/contract.ts'
@@ -9,13 +9,13 @@ import { waitFor } from '#test/support/wait.ts'
 
 export const BLOCK_TIME_MS = 1_000
 export const TRIM_SECRET = 'of operators alone'
-/** For any step, on a machine that has much else to do. */
+/** Timeout for any step, generous enough for a busy machine. */
 export const PATIENCE_MS = 120_000
 const DISK_MB = 48
 
 export interface Stage extends Rig {
   readonly page: Page
-  /** Of r1; undefined where this machine mounts none. */
+  /** The disk of r1, or undefined if this machine cannot mount one. */
   readonly disk: SmallDisk | undefined
 }
 
@@ -48,9 +48,13 @@ export async function openStage(): Promise<Stage> {
 }
 
 export interface Page {
-  /** Of the dashboard. */
+  /** The PID of the dashboard process. */
   readonly pid: number
-  /** The first verdict with this title and effect from now on. @throws with the verdicts that came instead */
+  /**
+   * Waits for the first verdict from now on with this title and effect.
+   *
+   * @throws on timeout, listing the verdicts that appeared instead
+   */
   says(title: RegExp, effect?: RegExp): Promise<Verdict>
   close(): Promise<void>
 }
@@ -72,7 +76,7 @@ export async function openPage(args: readonly string[]): Promise<Page> {
         )
       } catch (cause) {
         const said = new Set(verdicts.map((one) => `${one.title}. ${one.effect}`))
-        throw new Error(`the page said: ${[...said].join('\n')}`, { cause })
+        throw new Error(`the dashboard showed: ${[...said].join('\n')}`, { cause })
       }
     },
     async close() {

@@ -9,7 +9,7 @@ for (const { fork, blocks } of [
   { fork: 'osaka', blocks: 80 },
   { fork: 'amsterdam', blocks: 50 },
 ] as const)
-  test(`${fork}: in blocks with random mixtures of all vectors, roots, requests hash and proofs match geth’s`, {
+  test(`${fork}: roots, requests hash and proofs match geth’s for blocks with random mixtures of all vectors`, {
     ...needs('geth'),
     timeout: scaled(300_000),
   }, async () => {

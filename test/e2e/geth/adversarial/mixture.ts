@@ -1,11 +1,16 @@
-/** Chooses the vectors of a block, and combines them into its content. */
+/**
+ * Picks a random mixture of adversarial vectors (vectors.ts) for a block, and combines them into its content.
+ */
 import type { Prng } from '#lib/prng.ts'
 import type { Hex, Withdrawal } from '#test/e2e/geth/devnet.ts'
 import type { Part } from './vectors.ts'
 
 const PARTS_MAX = 6
 
-/** One vector must come first, because it depends on the state before the block. */
+/**
+ * Picks the vectors of one block. One particular vector is moved to the front, because it depends on the
+ * state before the block.
+ */
 export function mixture(names: readonly string[], prng: Prng): string[] {
   const chosen = new Set<string>()
   for (let left = prng.between(1, PARTS_MAX); left > 0; left--) chosen.add(prng.pick(names))

@@ -1,6 +1,6 @@
 /**
- * Executes geth's blocks on its own store with a state trie. It recomputes every field of the header, and
- * refuses a block that differs.
+ * Re-executes geth's blocks on a separate store with a state trie. It recomputes every header field, and
+ * rejects a block that differs.
  */
 import assert from 'node:assert/strict'
 import { blockFromRlp } from '#chain/block/block-rlp.ts'
@@ -20,7 +20,11 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import '#test/support/core.ts'
 
 export interface Prover {
-  /** @throws an assertion that names the block and the field */
+  /**
+   * Executes and verifies a block.
+   *
+   * @throws an assertion error that names the block and the field
+   */
   prove(rlp: Hex): Header
   /** Provides proofs of the state after the last block. They are only valid until `read` returns. */
   proofs<T>(read: (proofs: StateProofs) => T): T
@@ -51,7 +55,7 @@ export function createProver(genesisText: string): Prover {
       assert.equal(headerDifference(header, parent, rules), undefined, what)
       const block = {
         ...read,
-        senders: read.transactions.map((t) => recoverSender(t) ?? assert.fail('a sender')),
+        senders: read.transactions.map((t) => recoverSender(t) ?? assert.fail('cannot recover a sender')),
       }
       assert.equal(blockDifference(block), undefined, what)
       const snapshot = store.snapshot()
@@ -82,7 +86,7 @@ export function createProver(genesisText: string): Prover {
     },
     proofs(read) {
       const snapshot = store.snapshot()
-      const proofs = snapshot.proofsAt(parent.number) ?? assert.fail('the store keeps a trie')
+      const proofs = snapshot.proofsAt(parent.number) ?? assert.fail('the store has no state trie')
       try {
         return read(proofs)
       } finally {

@@ -1,6 +1,6 @@
 /**
- * Builds blocks with random mixtures of vectors on a geth. It verifies each block, and compares the proofs of
- * some accounts with geth's.
+ * Builds blocks with random mixtures of adversarial vectors on a geth, verifies each block, and compares the
+ * proofs of some accounts with geth's.
  */
 import assert from 'node:assert/strict'
 import { appendFileSync, copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -27,13 +27,17 @@ export interface Outcome {
 
 const PROVEN_PER_BLOCK = 3
 
-/** @throws an assertion that names the block, its vectors and the seed */
+/**
+ * Runs the adversarial test.
+ *
+ * @throws an assertion error that names the block, its vectors and the seed
+ */
 export async function runAdversarial(options: {
   readonly blocks: number
   readonly seed: number
   readonly fork: 'osaka' | 'amsterdam'
   readonly onBlock?: (number: number) => void
-  /** Folder for the chain (`chain.rlp`) and its `genesis.json`. */
+  /** Output directory for the chain (`chain.rlp`) and its `genesis.json`. */
   readonly out?: string
 }): Promise<Outcome> {
   const prng = createPrng(options.seed)

@@ -1,6 +1,7 @@
 /**
- * Difficult transactions and block contents, which test the derivation of state: creations and destructions
- * in every order, touches, reverts, delegations, withdrawals and requests. A block mixes several of them.
+ * Adversarial test vectors: edge-case transactions and block contents that test how state changes are
+ * derived. They cover creations and self-destructs in every order, touches, reverts, delegations, withdrawals
+ * and requests. A block mixes several of them.
  */
 import { getContractAddress } from 'viem'
 import type { Prng } from '#lib/prng.ts'
@@ -16,7 +17,7 @@ export interface Part {
 
 export interface Vectors {
   readonly alloc: Alloc
-  /** The first block, which all others need. */
+  /** Returns the content of the first block, which deploys the contracts that all vectors need. */
   setup(): Promise<Part>
   readonly names: readonly string[]
   make(name: string): Promise<Part>
@@ -77,7 +78,7 @@ export function createVectors(prng: Prng, nonceOf: (address: Hex) => Promise<num
   const exit = (amount: number): Hex => `0x${'11'.repeat(48)}${amount.toString(16).padStart(16, '0')}`
 
   const table: Record<string, () => Promise<Part>> = {
-    'nothing but the system calls': async () => ({ txs: [] }),
+    'only the system calls': async () => ({ txs: [] }),
     'a transfer, the tip to a new beneficiary': async () => ({
       txs: [await w.sign({ to: fresh(), value: 1n })],
       feeRecipient: fresh(),
@@ -106,7 +107,7 @@ export function createVectors(prng: Prng, nonceOf: (address: Hex) => Promise<num
     },
     'an empty withdrawal to a missing account': async () => ({ txs: [], withdrawals: [credit(fresh(), 0)] }),
     'created and destroyed in one transaction': () => one(run('createDestroy', [sink], { value: 3n })),
-    'created and destroyed in favour of itself, which burns the ether': () =>
+    'created and destroyed with itself as the beneficiary, which burns the ether': () =>
       one(run('createDestroySelf', [], { value: 3n })),
     'created, destroyed, then paid': () => one(run('createDestroyThenFund', [sink], { value: 3n })),
     'created, destroyed in a frame that is reverted': () =>
@@ -116,7 +117,7 @@ export function createVectors(prng: Prng, nonceOf: (address: Hex) => Promise<num
       const create = await run('createRevertedDestroy', [sink], { value: 2n })
       return { txs: [create, await w.call('Bomb', child.toLowerCase() as Hex, 'set', [99n, 0n])] }
     },
-    'an older contract is told to destroy itself': () => one(run('destroy', [bomb, sink])),
+    'an older contract self-destructs': () => one(run('destroy', [bomb, sink])),
     'the same, reverted': () => one(run('destroyReverted', [bomb2, sink])),
     CREATE2: async () => {
       const mine = salt()
@@ -206,7 +207,7 @@ export function createVectors(prng: Prng, nonceOf: (address: Hex) => Promise<num
     },
     blobs: async () => one(w.blobTransaction({ to: sink, value: 1n }, prng.between(1, 2))),
     deposits: async () => one(w.sign({ to: DEPOSITS, data: depositEvent(++made), gas: 300_000n })),
-    'an older contract’s slots are cleared, then it is told to destroy itself': async () => {
+    'an older contract’s slots are cleared, then it self-destructs': async () => {
       const mine = bombs.pop() ?? bomb2
       return {
         txs: [await w.call('Bomb', mine, 'set', [0n, 0n]), await w.call('Bomb', mine, 'boom', [mine])],
@@ -255,7 +256,7 @@ const slotKeeper: Hex = '0x4b435500'
 /** Emits its call data as an event. */
 const depositContract: Hex = `0x365f5f37${`7f${DEPOSIT_EVENT}`}365fa100`
 
-/** The data of a DepositEvent (EIP-6110). */
+/** Encodes the data of a DepositEvent (EIP-6110). */
 function depositEvent(index: number): Hex {
   const word = (n: number): string => n.toString(16).padStart(64, '0')
   const field = (bytes: number, fill: string): string =>

@@ -1,6 +1,6 @@
 /**
- * What happens on a chain that has lived for a while: payments, transfers of a token, slots that are written
- * and cleared, and a mixture of the adversarial vectors in each block. A reorganisation replaces the newest
+ * Generates the blocks of a long-running chain for attached clusters: payments, token transfers, slots that
+ * are written and cleared, and a mixture of adversarial vectors in each block. A reorg replaces the newest
  * blocks.
  */
 import { createPrng, type Prng } from '#lib/prng.ts'
@@ -16,13 +16,13 @@ export interface ChainOptions {
   readonly seed: number | string
   /** Distance of the finalized block from the head. Undefined: the chain has no finality. */
   readonly finalityLag: number | undefined
-  /** Payments in each block, with as many token transfers. */
+  /** Payments per block. Each block has as many token transfers. */
   readonly payments: number
 }
 
 const STORES = 3
 
-/** Distance of the safe block from the head. */
+/** Returns the distance of the safe block from the head. */
 export function safeLag(finalityLag: number): number {
   return Math.ceil(finalityLag / 2)
 }
@@ -35,7 +35,7 @@ export function createLivingChain({ world, seed, finalityLag, payments }: ChainO
   let made = 0
   const rpc = async (method: string, ...params: unknown[]): Promise<unknown> => {
     const [node] = builder?.nodes ?? []
-    if (node === undefined) throw new Error('a chain has a node that builds')
+    if (node === undefined) throw new Error('the chain has no builder node')
     return node.rpc(method, ...params)
   }
   const vectors = createVectors(prng.child('vectors'), async (address) =>
@@ -52,7 +52,7 @@ export function createLivingChain({ world, seed, finalityLag, payments }: ChainO
     return [...drawn, await traffic.part()]
   }
   const add = async (): Promise<BuiltBlock> => {
-    if (builder === undefined) throw new Error('a chain has a node that builds')
+    if (builder === undefined) throw new Error('the chain has no builder node')
     const marks = [vectors.mark(), traffic.mark()]
     undo.push(() => marks.forEach((reset) => reset()))
     const behind = (distance: number): Hex | undefined => chain.at(-distance)?.hash
@@ -79,7 +79,9 @@ export function createLivingChain({ world, seed, finalityLag, payments }: ChainO
   }
 }
 
-/** Half of the receivers are new. One store in three clears its slots. */
+/**
+ * Generates traffic in which half of the recipients are new, and one storage call in three clears its slots.
+ */
 function createTraffic(world: World, prng: Prng, payments: number) {
   const payer = new Wallet('payer')
   const store = async (i: number): Promise<Hex> => {

@@ -1,4 +1,7 @@
-/** A replica with `--block-history` copies the blocks from before its feed, through lies and a kill, and then needs no client for them. */
+/**
+ * A replica with `--block-history` backfills the blocks from before its feed started, despite falsified responses
+ * and a kill. It then serves them without the execution client.
+ */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -16,11 +19,11 @@ import { startLivingRig } from './rig.ts'
 const WAIT_MS = 120_000
 const BLOCKS = 14
 const LIED_ABOUT = 5
-/** Makes an answer as long as the receipts of a large block of mainnet. */
+/** Pads a response to the size of the receipts of a large mainnet block. */
 const PADDING = `"padding":"${'0'.repeat(3_000_000)}",`
 
 test(
-  'older blocks, receipts and logs are answered as geth does, after it has stopped',
+  'a replica serves backfilled blocks, receipts and logs like geth after geth has stopped',
   needs('geth'),
   async (t) => {
     const rig = await startLivingRig({
@@ -89,7 +92,7 @@ test(
     await Promise.all([replica.start(WAIT_MS), master.start(WAIT_MS), feed.start(WAIT_MS)])
 
     await logs(/history\/unproven.*receiptsRoot/)
-    await logs(/copying older blocks.*secondsLeft/)
+    await logs(/backfilling blocks.*secondsLeft/)
     assert.match(
       await (await fetch(`${url}/metrics`)).text(),
       /^drover_replica_backfill_remaining_blocks 6$/m,
@@ -99,7 +102,7 @@ test(
     isLying = false
     await rig.network.block()
     await replica.start(WAIT_MS)
-    await logs(/the older blocks are copied/)
+    await logs(/backfill complete/)
     await waitFor(
       'the new block',
       WAIT_MS,
@@ -109,7 +112,7 @@ test(
     await rig.client.node.stop()
 
     const calls = await questions(rig.twin, rig.world.token)
-    assert.ok(calls.length > 300, `${calls.length} questions`)
+    assert.ok(calls.length > 300, `only ${calls.length} requests`)
     const [ours, theirs] = [await resultsOf(url, calls, 50), await resultsOf(rig.twin, calls, 50)]
     for (const [i, call] of calls.entries()) assert.deepEqual(ours[i], theirs[i], JSON.stringify(call))
     assert.equal((await answer(url, 'debug_traceBlockByNumber', ['0x2'])).error?.code, -32005)

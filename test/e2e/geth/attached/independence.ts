@@ -1,6 +1,7 @@
 /**
- * A cluster becomes independent of an ordinary geth that has no room for a peer. The scenes follow each other on one
- * chain, and each throws where something is wrong. A test runs them small, and `npm run test:chaos -- whole-state` large.
+ * State sync from end to end: a cluster becomes independent of a default geth that has no free peer slot. The
+ * steps run in order on one chain, and each throws on failure. A test runs them at a small size, and `npm run
+ * test:chaos -- state-sync` at full size.
  */
 import assert from 'node:assert/strict'
 import { rmSync } from 'node:fs'
@@ -20,30 +21,30 @@ import { type LivingRig, startLivingRig } from './rig.ts'
 
 const FINALITY_LAG = 9
 const HISTORY = 20
-/** More than the client keeps states and witnesses of. */
+/** More blocks than the execution client keeps states and witnesses for. */
 const GAP_BLOCKS = 135
 const BLOCKS_LEFT = 'drover_replica_backfill_remaining_blocks'
 const WAIT_MS = 180_000
 
 export interface Sizes {
   readonly accounts: number
-  /** Of the copying replica. */
+  /** How often the syncing replica is killed. */
   readonly kills: number
   readonly requests: number
-  /** How members find the replica with the whole state, and each other. */
-  readonly findsBy: 'options' | 'overlay'
+  /** How members discover each other and the replica with the full state. */
+  readonly findsBy: 'options' | 'gossip'
 }
 
-/** Runs one scene, which returns a line about what it saw. */
+/** Runs one step, which returns a one-line summary. */
 export type Play = (name: string, scene: () => Promise<string>) => Promise<void>
 
 interface Stage {
   readonly rig: LivingRig
   readonly pool: Pool
   readonly gateway: PoolMember
-  /** The first one copies from the client. */
+  /** The first replica syncs from the execution client. */
   readonly replicas: [PoolMember, ...PoolMember[]]
-  /** The options that name the first replica as the giver of state. */
+  /** The options that name the first replica as the state source. */
   readonly fromFirst: readonly string[]
   trimmedTo: number
 }
@@ -74,12 +75,13 @@ export async function playIndependence(
   )
   const stage: Stage = { rig, pool, gateway, replicas: [r1], fromFirst: fromFirst(pool.linkOf), trimmedTo: 0 }
   const scenes = {
-    'the copy ends through kills and reorganisations': () => copyInTrouble(stage, kills),
-    'a new replica begins on a trimmed feed': () => joinTrimmed(stage),
-    "a master fills a gap on a replica's state": () => fillGap(stage),
-    'without the client the answers are those of its archive': () => withoutClient(stage, requests),
-    'each store and its copy have the state root of the newest header': () => checkRoots(stage),
-    'a lone replica that has lost its store begins at its own join point': () => loseStore(stage),
+    'state sync completes despite kills and reorgs': () => copyInTrouble(stage, kills),
+    'a new replica starts on a trimmed feed': () => joinTrimmed(stage),
+    "a master fills a gap using a replica's state": () => fillGap(stage),
+    'with the execution client stopped, responses match its archive node': () =>
+      withoutClient(stage, requests),
+    'each store and its synced state have the state root of the newest header': () => checkRoots(stage),
+    'a lone replica that has lost its store starts at its own join point': () => loseStore(stage),
   }
   for (const [name, scene] of Object.entries(scenes))
     await play(name, () =>
@@ -93,7 +95,7 @@ async function copyInTrouble({ rig, pool, replicas: [r1] }: Stage, kills: number
   const prng = createPrng('kills')
   const shares: number[] = []
   const share = (isFar: (now: number) => boolean): Promise<number> =>
-    waitFor('the copy to go on', WAIT_MS, () =>
+    waitFor('state sync to progress', WAIT_MS, () =>
       r1.metric(COPIED).then((now) => (isFar(now) ? now : undefined)),
     )
   rig.network.begin()
@@ -102,20 +104,26 @@ async function copyInTrouble({ rig, pool, replicas: [r1] }: Stage, kills: number
     await sleep(prng.between(0, 50))
     await r1.process.kill('SIGKILL')
     await r1.process.start()
-    assert.ok((await share((now) => now >= 0)) >= reached, 'a copy goes on where it was')
+    assert.ok((await share((now) => now >= 0)) >= reached, 'state sync must resume where it stopped')
     shares.push(Math.floor(100 * reached))
     await rig.network.reorg(8 - ((kill - 1) % 8))
     if (kill === 2) await outwaitState(rig, r1)
   }
   await untilWhole(r1)
-  assert.match(pool.master.process.log, /trusts the copying replica/)
-  assert.equal(r1.process.log.match(/the copy of the whole state begins|begins again/g)?.length, 1)
+  assert.match(pool.master.process.log, /added the syncing replica as a trusted peer/)
+  assert.equal(
+    r1.process.log.match(/starting state sync|resetting the store|read-ahead stopped early/g)?.length,
+    1,
+  )
   return `killed at ${shares.join(', ')} %`
 }
 
-/** The replica sleeps in the middle of its copy, until the client has forgotten every state that it knows of. */
+/**
+ * Pauses the replica in the middle of state sync, until the execution client has pruned every state that the
+ * replica has seen.
+ */
 async function outwaitState(rig: LivingRig, { metric, process }: PoolMember): Promise<void> {
-  assert.ok((await metric(COPIED)) < 1, 'the copy is under way')
+  assert.ok((await metric(COPIED)) < 1, 'state sync must still be in progress')
   process.signal('SIGSTOP')
   for (const until = rig.network.chain.length + GAP_BLOCKS; rig.network.chain.length < until; )
     await sleep(100)
@@ -125,7 +133,7 @@ async function outwaitState(rig: LivingRig, { metric, process }: PoolMember): Pr
 async function joinTrimmed(stage: Stage): Promise<string> {
   const { rig, pool, gateway, replicas } = stage
   const trim = ['feed', 'trim', '--feed', pool.feed, '--trim-secret', TRIM_SECRET, '--accept-history-loss']
-  const dropped = await waitFor('the feed to drop its beginning', WAIT_MS, async () => {
+  const dropped = await waitFor('the feed to drop its oldest records', WAIT_MS, async () => {
     await sleep(1_000)
     stage.trimmedTo = (await fetchStatus(gateway.url)).replicas[0]?.joinFrom ?? 0
     if (stage.trimmedTo === 0) return undefined
@@ -162,9 +170,9 @@ async function fillGap(stage: Stage): Promise<string> {
   await rig.inStep()
   await pool.master.process.start()
   await untilLevel(stage)
-  assert.match(pool.master.process.log, /executed on a replica's/)
-  assert.doesNotMatch(pool.master.process.log, /goes on at a newer block/)
-  return `the master was away for a reorganisation and ${GAP_BLOCKS} blocks`
+  assert.match(pool.master.process.log, /executing them on a replica's/)
+  assert.doesNotMatch(pool.master.process.log, /skipping the feed ahead to a newer block/)
+  return `the master was down for a reorg and ${GAP_BLOCKS} blocks`
 }
 
 async function untilLevel({ rig, gateway, replicas }: Stage): Promise<void> {
@@ -194,7 +202,10 @@ async function withoutClient({ rig, gateway, replicas }: Stage, requests: number
   return summary(report, requests, performance.now() - startedMs)
 }
 
-/** Proofs and state roots need a trie, and a transaction that is in no block may be in the client's pool. */
+/**
+ * Returns true if a request needs the execution client: proofs and state roots need a trie, and a transaction
+ * that is in no block may be in the client's pool.
+ */
 async function needsClient({ method, params }: Question, { twin }: LivingRig): Promise<boolean> {
   if (method === 'eth_getProof' || method === 'eth_simulateV1') return true
   return (
@@ -218,5 +229,5 @@ async function loseStore(stage: Stage): Promise<string> {
   rmSync(join(r1.dataPath, 'store'), { recursive: true })
   await r1.process.start()
   await untilLevel({ ...stage, replicas: [r1] })
-  return 'it is at the head'
+  return 'the replica reached the head'
 }

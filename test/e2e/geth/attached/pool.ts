@@ -1,4 +1,7 @@
-/** A feed host and a master beside a living geth, as separate processes, and replicas that a test adds one by one. */
+/**
+ * Test fixture: a feed host and a master attached to a running geth, as separate processes, and replicas that
+ * a test adds one by one.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -14,36 +17,38 @@ export interface PoolMember {
   readonly url: string
   readonly link: string
   readonly dataPath: string
-  /** NaN where the member does not have the metric yet. */
+  /** Returns the value of a metric, or NaN if the member does not export it yet. */
   metric(name: string): Promise<number>
 }
 
 export interface Pool {
   readonly feed: string
   readonly master: PoolMember
-  /** The link address of a member, also before it is started. */
+  /** Returns the link address of a member, even before it is started. */
   linkOf(id: string): string
   replica(id: string, ...options: readonly string[]): Promise<PoolMember>
   gateway(replicas: readonly string[]): Promise<PoolMember>
-  /** The ends of all logs, for the message of a failure. */
+  /** Returns the tails of all logs, for failure messages. */
   logs(): string
   stop(): Promise<void>
 }
 
 /**
- * @param masterOptions further options of the master
- * @param findsBy with `overlay`, replicas and the gateway get only the address of one member
+ * Starts the feed host and the master.
+ *
+ * @param masterOptions extra options for the master
+ * @param discovery with `gossip`, replicas and the gateway get only the address of one member
  */
 export async function startPool(
   socket: string,
   masterOptions: (linkOf: Pool['linkOf']) => readonly string[] = () => [],
-  findsBy: 'options' | 'overlay' = 'options',
+  findsBy: 'options' | 'gossip' = 'options',
 ): Promise<Pool> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-pool-'))
   const linkOf = (id: string): string => `unix:${join(dir, `${id}.link`)}`
   const feed = linkOf('feed')
   const finding = (...options: string[]): string[] =>
-    findsBy === 'overlay' ? ['--join', linkOf('overlay')] : options
+    findsBy === 'gossip' ? ['--join', linkOf('gossip')] : options
   const processes: DroverProcess[] = []
   const start = async (...words: readonly string[]): Promise<DroverProcess> => {
     const process = new DroverProcess(...words)
@@ -71,7 +76,7 @@ export async function startPool(
   }
   try {
     const trimmed = ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET]
-    const overlay = findsBy === 'overlay' ? ['--gossip-listen', linkOf('overlay')] : []
+    const overlay = findsBy === 'gossip' ? ['--gossip-listen', linkOf('gossip')] : []
     await start('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feed, ...trimmed, ...overlay)
     const master = await member('master', 'm1', [
       '--client',
@@ -106,5 +111,9 @@ export async function startPool(
 }
 
 export async function untilWhole(replica: PoolMember): Promise<void> {
-  await waitFor('the whole state', 300_000, async () => (await replica.metric(COPIED)) === 1 || undefined)
+  await waitFor(
+    'state sync to complete',
+    300_000,
+    async () => (await replica.metric(COPIED)) === 1 || undefined,
+  )
 }

@@ -1,7 +1,7 @@
 /**
- * An ordinary geth that has lived for a while, on default flags, with its archive twin. The twin builds the
- * blocks, so it has them first, and it knows every state forever. A cluster that is attached to the ordinary
- * node must answer as the twin does at the same block.
+ * Test fixture for attached clusters: a geth on default flags with some history, and an archive node (its
+ * "twin") on the same chain. The archive builds the blocks, so it has them first, and it keeps every state. A
+ * cluster attached to the default node must respond like the archive at the same block.
  */
 import type { BuiltBlock, Hex } from '#test/e2e/geth/devnet.ts'
 import type { FedClient } from '#test/e2e/geth/fed-client.ts'
@@ -19,12 +19,12 @@ export interface LivingOptions {
   readonly accounts: number
   readonly slots: number
   readonly seed: number | string
-  /** Blocks before `startLivingRig` returns. */
+  /** Blocks to build before `startAttachedRig` returns. */
   readonly history: number
   /** Default: 32 blocks. */
   readonly finalityLag?: number | 'none'
   readonly blockTimeMs?: number
-  /** Further options of both nodes. */
+  /** Extra options for both nodes. */
   readonly args?: readonly string[]
   readonly payments?: number
   readonly say?: (line: string) => void
@@ -37,20 +37,20 @@ export interface BlockName {
 
 export interface LivingRig {
   readonly world: World
-  /** Makes blocks (`block`, `reorg`), or lets them come at a steady pace (`begin`, `quiet`). */
+  /** Builds blocks on demand (`block`, `reorg`) or at a steady rate (`begin`, `quiet`). */
   readonly network: Network
-  /** The ordinary node. It can be restarted, killed, or kept from new blocks. */
+  /** The default node. It can be restarted, killed, or cut off from new blocks. */
   readonly client: FedClient
-  /** Path of the ordinary node's geth.ipc. */
+  /** Path of the default node's geth.ipc. */
   readonly socket: string
-  /** URL of the archive. */
+  /** URL of the archive node. */
   readonly twin: string
   readonly genesisFile: string
-  /** The hash of the block `number` on the branch that ends with `head`. Undefined if there is none. */
+  /** Returns the hash of block `number` on the branch that ends at `head`, or undefined if there is none. */
   ancestor(head: Hex, number: number): Hex | undefined
-  /** The block that the chain announced as safe or final with this head. */
+  /** Returns the block that the chain announced as safe or finalized together with this head. */
   markAt(head: BlockName, tag: 'safe' | 'finalized'): BlockName | undefined
-  /** Waits until the ordinary node has every block. */
+  /** Waits until the default node has every block. */
   inStep(): Promise<void>
   stop(): Promise<void>
 }
@@ -68,7 +68,11 @@ export async function startLivingRig(options: LivingOptions): Promise<LivingRig>
   })
   const client = network.clients[0] as FedClient
   const inStep = async (): Promise<void> => {
-    await waitFor('the client to have all blocks', CAUGHT_UP_MS, () => client.isUpToDate || undefined)
+    await waitFor(
+      'the execution client to import all blocks',
+      CAUGHT_UP_MS,
+      () => client.isUpToDate || undefined,
+    )
   }
   try {
     for (let made = 1; made <= options.history; made++) {
@@ -79,7 +83,7 @@ export async function startLivingRig(options: LivingOptions): Promise<LivingRig>
   } catch (thrown) {
     const state = client.describe()
     await network.stop()
-    throw new Error(`the history was not made: ${state}`, { cause: thrown })
+    throw new Error(`cannot build the chain history: ${state}`, { cause: thrown })
   }
   const ancestor = (head: Hex, number: number): Hex | undefined => ancestorOf(network.blocks, head, number)
   return {

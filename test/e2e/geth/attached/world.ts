@@ -1,6 +1,6 @@
 /**
- * The state that a chain has from genesis: holders of ether and of a token, and contracts with many slots.
- * Most of it is never touched again. So it tests reads of state that no new block brings.
+ * Generates a large genesis state: holders of ether and of a token, and contracts with many slots. Most of it
+ * is never touched again, so it tests reads of state that no new block delivers.
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
@@ -16,18 +16,22 @@ export interface World {
   /** Number of accounts that hold ether and the token. */
   readonly holders: number
   readonly keepers: number
-  /** Slots of each keeper. */
+  /** Number of slots in each storage contract. */
   readonly slotsEach: number
   readonly token: Hex
-  /** From `holders` on, the accounts do not exist at genesis. */
+  /** Returns the address of a holder. Accounts with an index of `holders` or more do not exist at genesis. */
   holder(index: number): Hex
-  /** A contract `Burner` whose mapping has `slotsEach` values. */
+  /** Returns the address of a `Burner` contract whose mapping has `slotsEach` values. */
   keeper(index: number): Hex
   balanceSlot(holder: Hex): Hex
   keeperSlot(index: number): Hex
 }
 
-/** @param sizes.slots all slots, of which each account takes one in the token */
+/**
+ * Creates the genesis state.
+ *
+ * @param sizes.slots the total number of slots, including one token balance per account
+ */
 export function createWorld(sizes: { readonly accounts: number; readonly slots: number }): World {
   const slotsEach = Math.max(1, Math.floor((sizes.slots - sizes.accounts) / KEEPERS))
   const hash = (hex: string): Hex => toHex(keccak256(fromHex(`0x${hex}`)))

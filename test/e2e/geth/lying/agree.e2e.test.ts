@@ -1,4 +1,7 @@
-/** With `--master-quorum 2`, real processes serve a block only when masters on two clients have derived the same changes. */
+/**
+ * With `--master-quorum 2`, real processes serve a block only when masters on two execution clients have derived the
+ * same changes.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { startCluster } from '#test/support/cluster.ts'
@@ -10,7 +13,7 @@ import { LIES, startWorld } from './world.ts'
 
 const WAIT_MS = 90_000
 
-test('the lie of one of two clients is never served', needs('geth'), async (t) => {
+test('a block falsified by one of two execution clients is never served', needs('geth'), async (t) => {
   const { net, pay } = await startWorld()
   t.after(() => net.stop())
   const geth = net.nodes[0]?.http ?? ''

@@ -1,4 +1,7 @@
-/** A client lies to one of two masters. Real processes dispute its block, an operator fences that master, and users get the truth. */
+/**
+ * An execution client lies to one of two masters. Real processes dispute its block, an operator fences that
+ * master, and users get the correct data.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { startCluster } from '#test/support/cluster.ts'
@@ -18,7 +21,7 @@ const QUESTIONS = [
 ] as const
 
 test(
-  'a dispute stops the head and names a key, and a fence replaces what was served',
+  'a dispute halts the head and names the differing key, and a fence replaces the served block',
   needs('geth'),
   async (t) => {
     const world = await startWorld()
@@ -49,7 +52,7 @@ test(
     await reaches(plain.url, 2)
     assert.ok(
       JSON.stringify(await resultsOf(plain.url, QUESTIONS)).includes(DOUBLE),
-      'the lie is served, and cached',
+      'the falsified block must be served and cached',
     )
     await logs(proving.process, 'replica/bad-frame')
     honest.signal('SIGCONT')
@@ -62,7 +65,7 @@ test(
       const { output } = await DroverProcess.run('status', '--gateway', url)
       return output.includes(named) ? output : undefined
     })
-    assert.match(status, /^Two masters differ about a block/)
+    assert.match(status, /^Masters disagree about a block/)
     assert.deepEqual([await headAt(plain.url), await headAt(proving.url)], [2, 1])
 
     const fence = (from: string) =>

@@ -1,6 +1,7 @@
 /**
- * What each level of proof catches. Production masters follow a real geth through a proxy that lies, and the feed shows
- * what replicas would get. The result must be the table in docs/proof.md. UPDATE=1 writes it there.
+ * Tests which falsified data each proof level detects. Production masters follow a real geth through a lying
+ * proxy, and the feed shows what replicas would receive. The result must equal the table in docs/proof.md;
+ * UPDATE=1 rewrites that table.
  */
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -39,7 +40,7 @@ interface Setup {
   readonly level: string
   readonly source: string
   readonly store?: 'plain' | 'trie'
-  /** Answers that make a master choose its source. */
+  /** Fixed responses that make a master choose a particular source. */
   readonly fixed?: Readonly<Record<string, object>>
 }
 
@@ -59,7 +60,7 @@ const SETUPS: readonly Setup[] = [
 ]
 
 test(
-  'each level catches the lies that docs/proof.md says, and the feed reaches the block before',
+  'each proof level detects the lies listed in docs/proof.md, and the feed still reaches the previous block',
   needs('geth'),
   async (t) => {
     const world = await startWorld()
@@ -88,12 +89,15 @@ test(
       const proxy = await startProxy(net.nodes[0]?.http ?? '', lie)
       await result(proxy.url, 'eth_getBlockReceipts', ['latest'])
       proxy.stop()
-      assert.equal(proxy.told(), 1, 'a master that asked for receipts would hear this lie')
+      assert.equal(proxy.told(), 1, 'a master that requested receipts would receive this lie')
     }
   },
 )
 
-/** Runs a new cluster's masters until the block is its head, or until they stop below it. Only the first hears the lie. */
+/**
+ * Runs the masters of a new cluster until the block is its head, or until they stop below it. Only the first
+ * master receives the lie.
+ */
 async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
   const feed = createMemoryRecordLog()
   const judged = judgeOf(feed)
@@ -103,9 +107,10 @@ async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
   )
   let isRefused = false
   const note: Logger['error'] = (message, facts) => {
-    isRefused ||= /stays at the block's parent|a block that is none|did not give all state/.test(
-      `${message} ${facts?.['reason']}`,
-    )
+    isRefused ||=
+      /staying at its parent|cannot decode block from execution client|did not return all state/.test(
+        `${message} ${facts?.['reason']}`,
+      )
   }
   const log = { ...silent, error: note, warn: note }
   const abort = new AbortController()
@@ -125,7 +130,7 @@ async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
   }
 }
 
-/** Each call reads the new records, and tells what the feed has decided. */
+/** Returns a function that reads the new records and reports what fork choice has decided. */
 function judgeOf(feed: RecordLog) {
   const machine = createFeedMachine()
   let next = 0

@@ -1,4 +1,4 @@
-/** A client that lies: an HTTP proxy before a real one, which changes results on their way back. */
+/** A lying execution client: an HTTP proxy in front of a real one that falsifies its results. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -13,17 +13,21 @@ interface Call {
   readonly params: readonly unknown[]
 }
 
-/** Takes and gives a result as JSON text. */
+/** Transforms a result, as JSON text. */
 export type Lie = (json: string, call: Call) => string
 
 export interface Proxy {
   readonly url: string
-  /** Results that the lie has changed. */
+  /** Returns the number of results that the lie has changed. */
   told(): number
   stop(): void
 }
 
-/** @param fixed answers by method, for which the real client is not asked */
+/**
+ * Starts the proxy.
+ *
+ * @param fixed canned responses by method, for which the real client is not called
+ */
 export async function startProxy(
   client: string,
   lie: Lie = (truth) => truth,
@@ -50,7 +54,7 @@ export async function startProxy(
       .then((call) => respond(call as Call))
       .then(
         (body) => response.end(JSON.stringify(body)),
-        () => response.writeHead(502).end(), // a WebSocket was asked for, or the client has stopped
+        () => response.writeHead(502).end(), // the request was a WebSocket upgrade, or the client has stopped
       )
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')

@@ -1,21 +1,23 @@
-/** A small chain, and the lies that a client can tell about its second block. */
+/** A small chain, and the ways in which a lying execution client can falsify its second block. */
 import { keccak256, toRlp } from 'viem'
 import { type BuiltBlock, Devnet, type Hex } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
 import type { Lie } from './proxy.ts'
 
 export const PAYER = new Wallet('payer').address
-/** As rich as the payer and with the same nonce, so that it could have sent the same transactions. */
+/** An account with the payer's balance and nonce, so that it could have sent the same transactions. */
 export const DOUBLE = new Wallet('double').address
 const [PAYEE, NEWCOMER, COUNTER] = ['aa', 'bb', 'cc'].map((byte) => `0x${byte.repeat(20)}`) as [Hex, Hex, Hex]
-/** These digits occur nowhere else, so a lie finds them in every kind of answer, also within a trie node. */
+/**
+ * These digits occur nowhere else, so a lie can find them in every kind of response, even within a trie node.
+ */
 const [BALANCE, COUNT, LOGGED] = ['1ba1a2ce1ba1a2ce', '2c0c072c0c072c0c', '3106ed3106ed3106']
 /** Adds one to slot 0, and logs slot 1. */
 const COUNTER_CODE = '0x5f546001015f556001545f5260205fa0'
 
 const word = (digits: string): string => `0x${digits.padStart(64, '0')}`
 
-/** A real geth with one empty, final block. `pay` adds the block that the lies are about. */
+/** Starts a real geth with one empty, finalized block. `pay` adds the block that the lies falsify. */
 export async function startWorld(): Promise<{ readonly net: Devnet; pay(): Promise<BuiltBlock> }> {
   const payer = new Wallet('payer')
   const storage = { [word('0')]: word(COUNT), [word('1')]: word(LOGGED) }
@@ -65,7 +67,7 @@ export const LIES = {
   },
 } as const satisfies Readonly<Record<string, Lie>>
 
-/** A leaf below the root, with a balance of 7. */
+/** Encodes a trie leaf directly below the root, with a balance of 7. */
 function newcomersLeaf(): Hex {
   return toRlp([
     `0x3${keccak256(NEWCOMER).slice(3)}`,

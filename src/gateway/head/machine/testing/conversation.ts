@@ -1,6 +1,7 @@
 /**
- * Conversations with a machine, in testdata/*.txt: a title after `==` starts a new machine, each input is a line, and its effects follow
- * `----`, indented. UPDATE=1 records what the machine does now.
+ * Data-driven tests for state machines, with scripts in testdata/*.txt. A title after `==` starts a new
+ * machine, each input is one line, and its expected effects follow `----`, indented. `UPDATE=1` records the
+ * current behaviour.
  */
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -8,7 +9,7 @@ import { join } from 'node:path'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
 
-/** What a machine says to one line. */
+/** Applies one input line to a machine, and returns its effects as text. */
 export type Talk = (line: string) => readonly string[]
 
 export function replay(name: string, start: () => Talk): void {
@@ -18,7 +19,7 @@ export function replay(name: string, start: () => Talk): void {
   let input = ''
   const out: string[] = []
   for (const line of before.split('\n')) {
-    if (line.startsWith('  ')) continue // recorded before
+    if (line.startsWith('  ')) continue // previously recorded output
     if (line.startsWith('==')) talk = start()
     out.push(line)
     if (line === '----') {
@@ -32,17 +33,17 @@ export function replay(name: string, start: () => Talk): void {
   else assert.equal(after, before)
 }
 
-/** The number after `name=` in a line. */
+/** Parses the number after `name=` in a line. */
 export function numberIn(line: string, name: string): number {
   return Number(new RegExp(`\\b${name}=([\\d.]+)`).exec(line)?.[1])
 }
 
-/** Heads of other branches at one number have other hashes. */
+/** Builds a block reference. Blocks with the same number on different branches have different hashes. */
 export function block(number: number, branch = 0): BlockRef {
   return { number, hash: `0x${(number * 16 + branch).toString(16).padStart(64, '0')}` as BlockHash }
 }
 
-/** `POSITION:NUMBER:FINALIZED`, and a letter for another branch: `9:5:1b`. */
+/** Parses `POSITION:NUMBER:FINALIZED`, with an optional letter for another branch: `9:5:1b`. */
 export function headIn(text: string): DecidedHead {
   const [position = 0, number = 0, finalized = 0] = text.split(':').map((part) => Number.parseInt(part, 10))
   const branch = /[a-f]$/.exec(text)

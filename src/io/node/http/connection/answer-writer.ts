@@ -1,4 +1,4 @@
-/** Answers on their way to one client: their heads, and how it learns where a body ends. */
+/** Serializes responses for one connection: the head, and the body framing (Content-Length or chunked). */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { Parts } from '#lib/bytes.ts'
 import type { HttpResponse, WholeBody } from '#io/net/http.ts'
@@ -30,7 +30,7 @@ export class AnswerWriter {
     this.#host = host
   }
 
-  /** A header that cannot be sent makes it a 500. */
+  /** Writes a buffered response. An invalid header turns it into a 500. */
   put(response: HttpResponse<WholeBody>, head: RequestHead, stays: boolean): void {
     const bodyBytes = lengthOf(response.body)
     const connection = stays ? (head.minorVersion === 0 ? 'keep-alive' : undefined) : 'close'
@@ -42,12 +42,12 @@ export class AnswerWriter {
     } else this.#outbox.put(text, response, bodyBytes)
   }
 
-  /** Sends a stream while it is made, once the pump is asked. */
+  /** Prepares a streamed response. Sending starts with the first `pull` on the returned pump. */
   stream(stream: ByteStream, { head, isChunked, sent, over, end, broke }: StreamedAnswer): StreamPump {
     return new StreamPump(stream, {
       begin: () => this.#outbox.putText(head),
       send: (parts, taken) => {
-        // In a turn of its own: a stream that is always ready leaves other connections their time.
+        // Yield to the event loop, so that a stream that is always ready cannot starve other connections.
         this.#outbox.send(isChunked ? chunkOf(parts) : parts, () => void setImmediate(taken))
         sent()
       },
@@ -64,7 +64,7 @@ export class AnswerWriter {
     this.#outbox.putText(`${this.headOf({ status, headers: PLAIN }, text.length, 'close')}${text}`)
   }
 
-  /** Undefined where a header cannot be sent. */
+  /** Renders the response head. Returns undefined if a header is invalid. */
   headOf(
     { status, headers }: Pick<HttpResponse, 'status' | 'headers'>,
     bodyBytes: ResponseFacts['bodyBytes'],
@@ -83,7 +83,7 @@ export function isBodiless(status: number, { method }: RequestHead): boolean {
   return method === 'HEAD' || status === 204 || status === 304
 }
 
-/** Nothing where the parts are empty: an empty chunk would be the last. */
+/** Frames parts as one chunk. Empty parts yield nothing, because an empty chunk would end the body. */
 function chunkOf(parts: Parts): Parts {
   const bytes = lengthOf(parts)
   return bytes === 0 ? [] : [`${bytes.toString(16)}\r\n`, ...parts, '\r\n']

@@ -1,11 +1,15 @@
 /**
- * One client's connection: bytes in, one request at a time to the handler, answers out in the order of the requests. The socket of a
- * pipelining client is paused while its requests wait, so the client cannot queue work. Answers that are ready together leave in one write.
- * After a refusal, the connection reads and drops what follows for a while: a reset would take the refusal away from its client.
+ * The state machine of one HTTP/1.1 connection. Requests go to the handler one at a time, and responses are
+ * sent in request order.
  *
- *   head ──▶ body ──▶ answering ──▶ head …          ended ──▶ gone
+ * The socket of a pipelining client is paused while its requests wait, so the client cannot queue unbounded
+ * work. Responses that are ready together are sent in one write. After a rejection the connection reads and
+ * discards input for a while (lingering close), because a reset could destroy the error response before the
+ * client reads it.
+ *
+ *   head ──▶ body ──▶ handling ───▶ head …          ended ──▶ closed
  *     │        │          ├───────▶ upgraded ─────────▶│
- *     └────────┴──────────┴── refused, or the last answer
+ *     └────────┴──────────┴── rejected, or the last response
  */
 import type { Socket } from 'node:net'
 import type { ByteStream } from '#lib/byte-stream.ts'
@@ -27,12 +31,12 @@ import { ResponseSender } from './response-sender.ts'
 import { giveUp, sendStreamed } from './streamed-answer.ts'
 import { upgradedSocket, upgradeHead } from './upgrade.ts'
 
-type Phase = 'head' | 'body' | 'answering' | 'upgraded' | 'ended' | 'gone'
+type Phase = 'head' | 'body' | 'handling' | 'upgraded' | 'ended' | 'closed'
 
-/** Larger reads are processed immediately, because bytes that wait for a turn are not counted as held. */
+/** Larger reads are processed immediately, because bytes that wait for a batch are not counted as held. */
 const TURN_BYTES_MAX = 4_096
-const LATE = new Refusal(408, 'the request took too long')
-const TOO_MUCH = new Refusal(503, 'too much arrives at once, try again')
+const LATE = new Refusal(408, 'request timed out')
+const TOO_MUCH = new Refusal(503, 'too much request data in flight, try again')
 
 export class HttpConnection implements TurnTaker {
   readonly openedMs: number
@@ -48,12 +52,12 @@ export class HttpConnection implements TurnTaker {
   #upgraded: Upgraded | undefined
   #remote: string | undefined
   #pumping = false
-  /** The client has said that it sends no more. */
+  /** True once the client has half-closed the connection. */
   #sentAll = false
   readonly #deadline: Deadline
   #endedMs = 0
   #heardMs: number
-  /** The current answer is the last, because the bytes after its request were dropped. */
+  /** True if the bytes after the current request were discarded, so its response must be the last. */
   #droppedRest = false
 
   constructor(socket: Socket, host: ConnectionHost, onFirstRequest: () => void) {
@@ -90,22 +94,25 @@ export class HttpConnection implements TurnTaker {
   get heldBytes(): number {
     return this.#ahead.heldBytes
   }
-  /** Bytes of answers that the client has not taken. */
+  /** Response bytes that the client has not read yet. */
   get unreadBytes(): number {
     return this.#outbox.unreadBytes
   }
-  /** When its client last sent something. Infinity while a request of it is being answered. */
+  /** The time of the last bytes from the client, or Infinity while a request is being handled. */
   get quietSinceMs(): number {
-    return this.#phase === 'answering' ? Number.POSITIVE_INFINITY : this.#heardMs
+    return this.#phase === 'handling' ? Number.POSITIVE_INFINITY : this.#heardMs
   }
-  /** No request has begun, and the client has taken its answers. */
+  /** True if no request has started and the client has read its responses. */
   get idle(): boolean {
     return this.#phase === 'head' && this.#reader.waitingBytes === 0 && !this.#outbox.blocked
   }
 
-  /** Refuses a request that takes too long to arrive, and cuts a connection that is silent for too long. */
+  /**
+   * Enforces the deadline: responds with 408 to a slow request, and closes a connection that is idle for too
+   * long.
+   */
   sweep(): void {
-    if (this.#socket.isPaused()) this.#ahead.count() // the socket itself may have read on
+    if (this.#socket.isPaused()) this.#ahead.count() // the socket may have buffered more on its own
     if (!this.#deadline.isOver) return
     const asking = this.#phase === 'body' || (this.#phase === 'head' && this.#reader.waitingBytes > 0)
     if (asking && !this.#outbox.blocked) this.#refuse(LATE)
@@ -115,24 +122,24 @@ export class HttpConnection implements TurnTaker {
   /** Frees this connection's buffers, because all connections together use too much memory. */
   drop(): void {
     if (this.#phase === 'upgraded') return this.cut()
-    if (this.#phase !== 'answering') return void this.#refuse(TOO_MUCH)
-    // The client learns that this answer is the last, and may send the rest again elsewhere (RFC 9112 §9.6).
+    if (this.#phase !== 'handling') return void this.#refuse(TOO_MUCH)
+    // The response announces that it is the last, so the client can retry the rest elsewhere (RFC 9112 §9.6).
     this.#droppedRest = true
     this.#ahead.drop()
   }
 
   /**
-   * The listener is closing. HTTP answers announce that themselves, but an upgraded connection must be
-   * notified.
+   * Handles the shutdown of the listener. HTTP responses announce it themselves, but the owner of an upgraded
+   * connection must be notified.
    */
   drain(): void {
     if (this.#phase === 'upgraded') this.#upgraded?.draining()
   }
 
-  /** Answers no more requests. Answers that were written are still sent. */
+  /** Stops serving requests. Responses that were already written are still sent. */
   end(): void {
     this.#flush()
-    if (this.#phase === 'gone' || this.#phase === 'ended') return
+    if (this.#phase === 'closed' || this.#phase === 'ended') return
     this.#phase = 'ended'
     this.#intake.head = undefined
     this.#ahead.close()
@@ -146,10 +153,10 @@ export class HttpConnection implements TurnTaker {
   }
 
   #onData(bytes: Buffer): void {
-    if (this.#phase === 'gone') return
+    if (this.#phase === 'closed') return
     this.#heardMs = this.#host.nowMs
     if (this.#phase === 'ended') {
-      // Bytes after the end are dropped for a while, because a reset would take the refusal away from the client.
+      // Lingering close: discard input for a while, because a reset could destroy the error response.
       if (!this.#outbox.blocked) this.#deadline.forClose(this.#endedMs)
       if ((this.#host.droppableBytes -= bytes.length) < 0) this.#socket.pause()
       return
@@ -157,7 +164,7 @@ export class HttpConnection implements TurnTaker {
     if (this.#phase === 'upgraded') return this.#upgraded?.heard(viewOf(bytes))
     if (this.#droppedRest) return this.#ahead.count()
     this.#reader.add(bytes)
-    if (this.#phase === 'answering' || this.#outbox.blocked) this.#ahead.keep('answer')
+    if (this.#phase === 'handling' || this.#outbox.blocked) this.#ahead.keep('response')
     else if (this.#reader.waitingBytes > TURN_BYTES_MAX) this.#pump()
     else this.#host.turns.add(this)
   }
@@ -168,7 +175,7 @@ export class HttpConnection implements TurnTaker {
     this.send()
   }
 
-  /** Takes requests until one has to wait for its answer or for more bytes. */
+  /** Processes requests until one has to wait for its response or for more bytes. */
   take(): void {
     this.#pumping = true
     while (!this.#outbox.blocked && this.#step());
@@ -176,38 +183,38 @@ export class HttpConnection implements TurnTaker {
   }
 
   send(): void {
-    this.#ahead.keep(this.#phase === 'answering' || this.#outbox.blocked ? 'answer' : 'moreBytes')
-    if (this.#phase === 'gone' || this.#phase === 'ended') return
-    if (this.#phase === 'answering') this.#outbox.flushSoon()
+    this.#ahead.keep(this.#phase === 'handling' || this.#outbox.blocked ? 'response' : 'moreBytes')
+    if (this.#phase === 'closed' || this.#phase === 'ended') return
+    if (this.#phase === 'handling') this.#outbox.flushSoon()
     else this.#settle()
   }
 
-  /** @returns false where more bytes are needed, or no request can be taken */
+  /** Parses the next head or body. Returns false if more bytes are needed or no request can be accepted. */
   #step(): boolean {
     if (this.#phase !== 'head' && this.#phase !== 'body') return false
     const taken = this.#phase === 'head' ? this.#intake.takeHead() : this.#intake.takeBody()
-    if (taken === 'refused') return this.#endUnread()
+    if (taken === 'rejected') return this.#endUnread()
     if (taken === 'head') this.#phase = 'body'
     if (taken === 'body') this.#ask(this.#intake.request as Request)
     return taken !== 'nothing'
   }
 
   #ask(request: Request): void {
-    this.#phase = 'answering'
+    this.#phase = 'handling'
     this.#deadline.clear()
     try {
       const answer = this.#host.handler(request)
       if (answer instanceof Promise) answer.then(this.#answer, this.#fail)
       else this.#answer(answer)
     } catch {
-      this.#fail() // a bug that the handler has logged: this request ends
+      this.#fail() // a bug that the handler has logged; only this request fails
     }
   }
 
   readonly #fail = (): void => this.#answer(FAILED)
 
   readonly #answer = (answer: HttpAnswer): void => {
-    if (this.#phase !== 'answering') return giveUp(answer) // the client has gone meanwhile
+    if (this.#phase !== 'handling') return giveUp(answer) // the client has disconnected meanwhile
     const head = this.#intake.head as RequestHead
     if ('upgrade' in answer) return this.#upgrade(answer, head)
     if (isStream(answer.body)) return this.#stream(answer as HttpResponse<ByteStream>, head)
@@ -217,7 +224,7 @@ export class HttpConnection implements TurnTaker {
     this.#goOn(stays)
   }
 
-  /** The request in hand has its answer. */
+  /** Clears the current request once it has a response. */
   #finish(): void {
     this.#intake.request = undefined
     this.#streamed = undefined
@@ -236,7 +243,7 @@ export class HttpConnection implements TurnTaker {
     else if (!this.#pumping) this.#settle()
   }
 
-  /** The request stays in hand until the stream has ended. */
+  /** Sends a streamed response. The request remains current until the stream ends. */
   #stream(response: HttpResponse<ByteStream>, head: RequestHead): void {
     sendStreamed(response, head, {
       ...{ socket: this.#socket, host: this.#host, writer: this.#writer, outbox: this.#outbox },
@@ -285,7 +292,7 @@ export class HttpConnection implements TurnTaker {
 
   #flush(): void {
     this.#outbox.flush()
-    // The client's time to take its answer begins anew each time that it takes some.
+    // The client's deadline restarts whenever it reads part of the response.
     if (this.#outbox.blocked) this.#deadline.forClient()
     else this.#leave()
   }
@@ -294,9 +301,12 @@ export class HttpConnection implements TurnTaker {
     if (this.#outbox.unreadBytes === 0) this.#intake.leave()
   }
 
-  /** The client has all that was written. A handler or an owner may take its time for more. */
+  /**
+   * Called when all written bytes have been sent. There is no deadline for a handler or socket owner to
+   * produce more.
+   */
   #onTaken(): void {
-    if (this.#phase === 'answering' || this.#phase === 'upgraded') this.#deadline.clear()
+    if (this.#phase === 'handling' || this.#phase === 'upgraded') this.#deadline.clear()
     this.#leave()
   }
 
@@ -317,20 +327,21 @@ export class HttpConnection implements TurnTaker {
     if (this.#phase === 'ended') {
       this.#deadline.forClose()
       this.#socket.end()
-    } else if (this.#phase === 'answering') this.#deadline.clear()
+    } else if (this.#phase === 'handling') this.#deadline.clear()
     else this.#pump()
   }
 
   #onEnd(): void {
-    this.#host.turns.run() // its last request may wait there
+    this.#host.turns.run() // its last request may be waiting in the batch
     this.#sentAll = true
-    // A half-closed connection looks like a closed one. As with node:http, a client that waits for an answer keeps its side open.
-    if (this.#phase === 'answering') this.cut()
+    // A half-closed connection looks like a closed one. As with node:http, a client must keep its side open
+    // while it waits for a response.
+    if (this.#phase === 'handling') this.cut()
     else if (!this.#outbox.blocked) this.end()
   }
 
   #onClose(): void {
-    this.#phase = 'gone'
+    this.#phase = 'closed'
     this.#streamed?.cancel()
     this.#outbox.close()
     this.#ahead.close()
@@ -340,13 +351,16 @@ export class HttpConnection implements TurnTaker {
     this.#upgraded?.closed()
   }
 
-  /** Nothing that follows on this connection can be trusted to be a request. */
+  /**
+   * Sends an error response and ends the connection, because the following bytes cannot be trusted to be a
+   * request.
+   */
   #refuse(refusal: Refusal): false {
     this.#writer.refuse(refusal)
     return this.#endUnread()
   }
 
-  /** The request in hand reaches no handler. */
+  /** Ends the connection without passing the current request to the handler. */
   #endUnread(): false {
     this.#intake.request = undefined
     this.end()
@@ -354,7 +368,10 @@ export class HttpConnection implements TurnTaker {
   }
 }
 
-/** An IPv4 client of an IPv6 listener has a mapped address (RFC 4291 §2.5.5.2). */
+/**
+ * Strips the prefix of an IPv4-mapped address, which an IPv6 listener reports for IPv4 clients (RFC 4291
+ * §2.5.5.2).
+ */
 export function withoutMapping(address: string): string {
   return address.replace(/^::ffff:(?=\d+\.)/i, '')
 }

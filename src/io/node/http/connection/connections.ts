@@ -1,7 +1,9 @@
 /**
- * The connections of one listener, counted by client. When there are too many, a client that holds most of them loses one that has
- * been quiet for long: one host can fill the listener, but it cannot keep the others out. The choice looks at a few connections
- * in turn, because a flood causes it thousands of times a second.
+ * Tracks the connections of one listener by client, and enforces the connection limit fairly.
+ *
+ * Over the limit, a client with the most connections loses one that has been idle for long. One host can
+ * therefore fill the listener, but cannot lock others out. Eviction samples a few connections round-robin,
+ * because a flood triggers it thousands of times a second.
  */
 import { clientOf } from '#lib/fairness/client-of.ts'
 import type { HttpConnection } from './connection.ts'
@@ -13,7 +15,7 @@ type OfClient = Set<HttpConnection>
 export class Connections {
   readonly #connectionsMax: number
   readonly #byClient = new Map<string, OfClient>()
-  /** Clients by the number of their connections, and the highest such number. */
+  /** Clients indexed by their number of connections. `#most` is the highest such number. */
   readonly #bySize = new Map<number, Set<OfClient>>()
   #most = 0
   #count = 0
@@ -29,9 +31,9 @@ export class Connections {
     this.#resized(own, own.size - 1)
     if (++this.#count <= this.#connectionsMax) return
     const quietest = this.#candidates().reduce((a, b) => (b.quietSinceMs < a.quietSinceMs ? b : a))
-    // A request that is being answered gives way only to a client with fewer connections.
+    // A connection with a request in progress is evicted only for a client with fewer connections.
     const loser = Number.isFinite(quietest.quietSinceMs) || own.size + 1 < this.#most ? quietest : connection
-    // Not when its socket reports it: until then further connections would choose the same one.
+    // Remove it now, not on the socket's close event: until then further evictions would pick the same one.
     this.delete(loser)
     loser.cut()
   }
@@ -49,7 +51,7 @@ export class Connections {
     return this.#byClient.get(client)?.size ?? 0
   }
 
-  /** When the client's first connection in turn was opened. */
+  /** Returns when the client's first connection in round-robin order was opened. */
   openedMs(client: string): number {
     return this.#byClient.get(client)?.values().next().value?.openedMs ?? Infinity
   }
@@ -58,7 +60,11 @@ export class Connections {
     for (const own of this.#byClient.values()) yield* own
   }
 
-  /** @param before one more or less than now */
+  /**
+   * Updates the size index.
+   *
+   * @param before the previous size, which differs from the current one by 1
+   */
   #resized(own: OfClient, before: number): void {
     const equals = this.#bySize.get(before)
     if (equals?.delete(own) && equals.size === 0) this.#bySize.delete(before)
@@ -75,7 +81,7 @@ export class Connections {
   }
 }
 
-/** The first members, which move to the end. */
+/** Returns the first `count` members and moves them to the end of the set. */
 function takeTurn<T>(set: Set<T>, count: number): T[] {
   const first: T[] = []
   for (const member of set) if (first.push(member) === count) break

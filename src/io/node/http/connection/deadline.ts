@@ -1,7 +1,9 @@
-/** How long a connection waits for its client. Each new wait replaces the one before. */
+/**
+ * The deadline until which a connection waits for its client. Each new deadline replaces the previous one.
+ */
 import type { ConnectionHost } from './host.ts'
 
-/** An ended connection is cut when neither side has sent bytes for this long. */
+/** An ended connection is destroyed when neither side has sent bytes for this long. */
 const LINGER_MS = 2_000
 
 export class Deadline {
@@ -25,7 +27,7 @@ export class Deadline {
     this.#atMs = this.#host.nowMs + this.#host.limits.requestTimeMaxMs
   }
 
-  /** For the next request, or for the client to take some of its answer. */
+  /** Waits for the next request, or for the client to read part of its response. */
   forClient(): void {
     this.#atMs = this.#host.nowMs + this.#host.limits.idleTimeMaxMs
   }
@@ -35,7 +37,7 @@ export class Deadline {
     this.#atMs = Math.min(endedMs + this.#host.limits.lingerTimeMaxMs, this.#host.nowMs + LINGER_MS)
   }
 
-  /** A handler, or the owner of an upgraded connection, limits its own time. */
+  /** Removes the deadline. A handler, or the owner of an upgraded connection, enforces its own timeout. */
   clear(): void {
     this.#atMs = Number.POSITIVE_INFINITY
   }

@@ -1,4 +1,4 @@
-/** The part that all connections of one listener share. */
+/** The state and callbacks that all connections of one listener share. */
 import type { HeadReader } from '#io/node/http/message/head-reader.ts'
 import type { ReaderLimits } from '#io/node/http/message/request-reader.ts'
 import type { ResponseHeadWriter } from '#io/node/http/message/response-head.ts'
@@ -12,12 +12,15 @@ export interface ConnectionHost {
   readonly turns: Turns
   readonly readHead: HeadReader
   readonly writeHead: ResponseHeadWriter
-  /** Monotonic. The sweep moves it: a deadline is late by at most one sweep, and no request reads a clock. */
+  /**
+   * Cached monotonic time, updated by each sweep. No request reads a clock, and a deadline is late by at most
+   * one sweep.
+   */
   nowMs: number
   dateSeconds: number
-  /** The listener closes: each answer is the last of its connection. */
+  /** True while the listener shuts down: each response is then the last on its connection. */
   draining: boolean
-  /** Left for the bytes that follow refusals. */
+  /** The remaining budget for input that is discarded after rejections. */
   droppableBytes: number
   onBroken(cause: unknown): void
   onHeld(changeBytes: number): void

@@ -1,4 +1,7 @@
-/** The memory of a connection's bytes that no handler has yet. The listener limits it for all connections together. */
+/**
+ * Accounts for the bytes that a connection has read but not yet passed to a handler. The listener limits the
+ * total over all connections.
+ */
 import type { Socket } from 'node:net'
 import type { RequestReader } from '#io/node/http/message/request-reader.ts'
 import type { ConnectionHost } from './host.ts'
@@ -16,10 +19,10 @@ export class ReadAhead {
     this.#host = host
   }
 
-  /** Keeps the unparsed bytes. A client that sends much ahead of an answer is paused. */
-  keep(until: 'answer' | 'moreBytes'): void {
+  /** Retains the unparsed bytes. Pauses the socket if the client pipelines too much ahead of a response. */
+  keep(until: 'response' | 'moreBytes'): void {
     this.#reader.keep()
-    if (until === 'answer' && this.#reader.waitingBytes > this.#host.limits.pipelinedBytesMax)
+    if (until === 'response' && this.#reader.waitingBytes > this.#host.limits.pipelinedBytesMax)
       this.#socket.pause()
     this.count()
   }
@@ -38,7 +41,7 @@ export class ReadAhead {
     this.readOn()
   }
 
-  /** All further bytes are dropped by the connection. */
+  /** Stops accounting. The connection discards all further bytes. */
   close(): void {
     this.#isClosed = true
     this.drop()

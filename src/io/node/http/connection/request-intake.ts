@@ -1,6 +1,6 @@
 /**
- * Takes the requests of one connection from its bytes, first the head and then the body, and shows each to the
- * gate. A request that the reader or the gate refuses gets its answer here, and reaches no handler.
+ * Reads the requests of one connection, head first and then body, and submits each to the gate. A request
+ * that the parser or the gate rejects gets its error response here and never reaches the handler.
  */
 import { Request } from '#io/node/http/message/request.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
@@ -14,8 +14,11 @@ import type { ResponseSender } from './response-sender.ts'
 
 const CONTINUE = 'HTTP/1.1 100 Continue\r\n\r\n'
 
-/** `nothing`: more bytes are needed. `skipped`: the next request may follow. `refused`: the connection must end. */
-type Taken = 'head' | 'body' | 'nothing' | 'skipped' | 'refused'
+/**
+ * `nothing`: more bytes are needed. `skipped`: the next request may follow. `rejected`: the connection must
+ * end.
+ */
+type Taken = 'head' | 'body' | 'nothing' | 'skipped' | 'rejected'
 
 interface IntakeParts {
   readonly host: ConnectionHost
@@ -26,7 +29,7 @@ interface IntakeParts {
 }
 
 export class RequestIntake {
-  /** The request in hand, and its head. The connection clears them when it is done with them. */
+  /** The current request and its head. The connection clears both when it has finished with them. */
   request: Request | undefined
   head: RequestHead | undefined
   readonly #client: { readonly remote: string }
@@ -46,7 +49,7 @@ export class RequestIntake {
     const wasInHead = reader.isInHead
     const head = reader.takeHead()
     if (head === undefined) {
-      // The time of a head begins with its first byte.
+      // The head's timeout starts with its first byte.
       if (!wasInHead && reader.isInHead) deadline.forHead()
       return 'nothing'
     }
@@ -73,24 +76,26 @@ export class RequestIntake {
     const refused = head.chunked ? this.#visits.grown(request, body?.length ?? reader.bodyBytes) : undefined
     if (refused !== undefined) {
       writer.put(refused, head, false)
-      return 'refused'
+      return 'rejected'
     }
     if (body === undefined) return 'nothing'
     request.body = body
     return 'body'
   }
 
-  /** The client has taken all answers, so all requests but the one in hand leave the gate. */
+  /** Releases all requests but the current one from the gate. Called once all responses have been sent. */
   leave(): void {
     this.#visits.leave(this.request)
   }
 
-  /** If the body has arrived, drops it and keeps the connection. */
+  /**
+   * Sends the gate's error response. If the body has already arrived, skips it and keeps the connection open.
+   */
   #turnAway(head: RequestHead, response: HttpResponse<WholeBody>): Taken {
     const { reader, writer, host, deadline } = this.#parts
     const stays = reader.hasBody(head) && head.keepAlive && !host.draining
     writer.put(response, head, stays)
-    if (!stays) return 'refused'
+    if (!stays) return 'rejected'
     reader.skipBody(head)
     deadline.forClient()
     return 'skipped'
@@ -98,6 +103,6 @@ export class RequestIntake {
 
   #refuse(refusal: Refusal): Taken {
     this.#parts.writer.refuse(refusal)
-    return 'refused'
+    return 'rejected'
   }
 }

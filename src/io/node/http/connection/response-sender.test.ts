@@ -4,11 +4,11 @@ import { Writable } from 'node:stream'
 import { test } from 'node:test'
 import { ResponseSender } from './response-sender.ts'
 
-test('thousands of small messages wait for a slow client as a few pieces', () => {
+test('ResponseSender coalesces thousands of small messages for a slow client into a few buffers', () => {
   const written: Buffer[] = []
   const socket = {
     ...{ cork() {}, uncork() {}, writableLength: 1 },
-    write: (bytes: Buffer) => void written.push(bytes), // undefined: no room
+    write: (bytes: Buffer) => void written.push(bytes), // a falsy result signals backpressure
   }
   const outbox = new ResponseSender(socket as unknown as Socket, () => {})
   const messages = Array.from({ length: 10_000 }, (_, i) => `message ${i};`)
@@ -18,7 +18,7 @@ test('thousands of small messages wait for a slow client as a few pieces', () =>
   assert.equal(Buffer.concat(written).toString(), messages.join(''))
 })
 
-test('a short message that a socket has not taken yet is not overwritten by the next one', async () => {
+test('ResponseSender does not overwrite a queued short message with the next one', async () => {
   const held: { bytes: Buffer; done: () => void }[] = []
   const senders = ['één', 'two'].map((text) => {
     const slow = new Writable({
@@ -37,7 +37,7 @@ test('a short message that a socket has not taken yet is not overwritten by the 
   )
 })
 
-test('a short answer that has to wait counts as sent when the system has taken it', async () => {
+test('ResponseSender reports a queued short response as sent once the OS accepts it', async () => {
   const sender = new ResponseSender(
     new Writable({ write: (_, __, done) => setImmediate(done) }) as Socket,
     () => {},

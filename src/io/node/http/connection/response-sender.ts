@@ -1,7 +1,10 @@
 /**
- * The way of answers to one socket. Small answers are collected as text of one byte a character, because Node writes such a text in one
- * call from the stack. Large answers go as bytes in pieces, so that a slow client's progress is seen. Bytes that the system has not taken
- * are counted; while they are many, the connection answers nothing further.
+ * The write buffer of one HTTP connection.
+ *
+ * Small responses are collected in a Latin-1 string, because Node writes such a string in one call from the
+ * stack. Large responses are written as bytes in pieces, so that the progress of a slow client is visible.
+ * Bytes that the OS has not accepted are counted; while there are too many, the connection serves no further
+ * requests.
  */
 import type { Socket } from 'node:net'
 import type { Parts } from '#lib/bytes.ts'
@@ -10,7 +13,7 @@ import { bufferOf, piecesOf } from '#io/node/net/direct/pieces.ts'
 import { flushShortWrites, type ShortWriter, writeShort } from '#io/node/net/direct/short-writes.ts'
 import type { HttpResponse, WholeBody } from '#io/net/http.ts'
 
-/** Up to this size Node sends a text from the stack; a longer one is copied on the heap first. */
+/** Node writes a string up to this size from the stack, and copies a longer one to the heap first. */
 const TEXT_BYTES_MAX = 16_384
 const PIECE_BYTES = 256 * 1024
 const EMPTY = Buffer.alloc(0)
@@ -22,18 +25,18 @@ export class ResponseSender implements ShortWriter {
   /** Called with each change of `unreadBytes`. */
   readonly #onUnread: (changeBytes: number) => void
   #text = ''
-  /** What is left of a large answer. */
+  /** The unwritten remainder of a large response. */
   #rest: Buffer[] = []
-  /** Called once when the bytes of large answers are no longer read. */
+  /** Callbacks to run once the bytes of large responses are no longer needed. */
   #lent: (() => void)[] = []
-  /** Called once when the system has taken these answers whole. */
+  /** Callbacks to run once the OS has accepted these responses in full. */
   #sent: (() => void)[] = []
   #flushPlanned = false
   isWaiting = false
   #closed = false
-  /** The system takes no more for now: wait for `drained`. */
+  /** True under backpressure: wait for `drained`. */
   blocked = false
-  /** Written and not taken by the system. */
+  /** Bytes written but not yet accepted by the OS. */
   unreadBytes = 0
 
   constructor(socket: Socket, onUnread: (changeBytes: number) => void) {
@@ -42,7 +45,7 @@ export class ResponseSender implements ShortWriter {
     this.#onUnread = onUnread
   }
 
-  /** The whole answer has been handed to the socket. */
+  /** True if the whole response has been handed to the socket. */
   get written(): boolean {
     return this.#rest.length === 0
   }
@@ -62,7 +65,7 @@ export class ResponseSender implements ShortWriter {
       return taken?.()
     }
     this.flush()
-    // Only now: the flush would call them together with those of earlier answers.
+    // Register them after the flush, which would otherwise run them with those of earlier responses.
     if (taken !== undefined) this.#lent.push(taken)
     if (sent !== undefined) this.#sent.push(sent)
     this.#rest = this.direct.writeAll(piecesOf([Buffer.from(head, 'latin1'), ...parts]))
@@ -72,7 +75,11 @@ export class ResponseSender implements ShortWriter {
     this.#countUnread()
   }
 
-  /** Sends parts of a longer whole. @param taken called when the system has them: until then they must not change */
+  /**
+   * Sends parts of a stream or of an upgraded connection.
+   *
+   * @param taken called when the OS has accepted the parts, which must not be modified until then
+   */
   send(parts: Parts, taken?: () => void): void {
     if (this.isWaiting) flushShortWrites()
     const isClear =
@@ -102,7 +109,9 @@ export class ResponseSender implements ShortWriter {
     this.#countUnread()
   }
 
-  /** Answers that are ready in this turn leave together: the write waits for the microtasks of this turn, and no longer. */
+  /**
+   * Flushes right after the current microtasks, so that responses that become ready together share one write.
+   */
   flushSoon(): void {
     if (this.#text === '' || this.#flushPlanned) return
     this.#flushPlanned = true
@@ -112,7 +121,7 @@ export class ResponseSender implements ShortWriter {
     })
   }
 
-  /** The system has taken all that was written. @returns whether there is room now */
+  /** Handles the socket's `drain` event. Returns true if more can be written. */
   drained(): boolean {
     this.blocked = false
     this.#writeRest()
@@ -145,7 +154,10 @@ export class ResponseSender implements ShortWriter {
     if (rest !== '' && !this.#socket.write(rest, 'latin1', this.#written)) this.blocked = true
   }
 
-  /** Messages that wait are joined while they are small: a client that reads nothing can cause any number of them. */
+  /**
+   * Queues a piece. Small pieces are coalesced, because a client that reads nothing can cause any number of
+   * them.
+   */
   #keep(piece: Buffer): void {
     const last = this.#rest.at(-1)
     if (this.blocked && last !== undefined && last.length + piece.length <= TEXT_BYTES_MAX)
@@ -162,14 +174,14 @@ export class ResponseSender implements ShortWriter {
     }
   }
 
-  /** Socket `drain` is silent about a few waiting bytes, so each write reports its own end. */
+  /** The socket emits no `drain` for small amounts, so each write reports its own completion. */
   readonly #written = (): void => {
     if (!this.#closed) this.#countUnread()
   }
 
   #countUnread(): void {
     const waitingBytes = this.#socket.writableLength
-    // The system took all bytes at once and sends them by itself.
+    // The OS accepted all bytes at once.
     if (waitingBytes === 0 && this.written) this.blocked = false
     this.#changeUnread(this.#rest.reduce((sum, { length }) => sum + length, waitingBytes))
     if (this.unreadBytes > 0) return
@@ -192,7 +204,7 @@ export class ResponseSender implements ShortWriter {
   }
 }
 
-/** UTF-8 as text of one byte a character, which ASCII is already. */
+/** Returns the UTF-8 bytes of a part as a Latin-1 string. ASCII needs no conversion. */
 function oneByteText(part: Uint8Array | string): string {
   if (typeof part !== 'string') return bufferOf(part).toString('latin1')
   return Buffer.byteLength(part) === part.length ? part : Buffer.from(part).toString('latin1')

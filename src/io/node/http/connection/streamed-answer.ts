@@ -1,4 +1,7 @@
-/** An answer that is sent while it is made. HTTP/1.0 knows no chunks: there the connection ends with the body. */
+/**
+ * Sends a response as it is produced. HTTP/1.1 uses chunked encoding; with HTTP/1.0, closing the connection
+ * ends the body.
+ */
 import type { Socket } from 'node:net'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
@@ -13,13 +16,13 @@ interface Streaming {
   readonly host: ConnectionHost
   readonly writer: AnswerWriter
   readonly outbox: ResponseSender
-  /** Whether the connection could take another request after this one. */
+  /** Returns true if the connection can serve another request after this one. */
   stays(): boolean
-  /** The pump that the connection cancels when its client leaves. */
+  /** Receives the pump, which the connection cancels if the client disconnects. */
   begun(pump: StreamPump): void
   sent(): void
   ended(stays: boolean): void
-  /** Nothing of the answer has been sent. */
+  /** Called on a failure before any part of the response was sent. */
   failed(): void
 }
 
@@ -45,14 +48,14 @@ export function sendStreamed(
       connection.host.onBroken(cause)
       if (!begun) connection.failed()
       else if (isChunked || 'encrypted' in socket) socket.destroy()
-      else socket.resetAndDestroy() // after an orderly end, the part would pass for the whole
+      else socket.resetAndDestroy() // after a clean close, the truncated body would look complete
     },
   })
   connection.begun(pump)
   pump.ask()
 }
 
-/** Releases the body of an answer that will not be sent. */
+/** Releases the body of a response that will not be sent. */
 export function giveUp(answer: HttpAnswer): void {
   if ('upgrade' in answer) return
   if (isStream(answer.body)) answer.body.cancel()

@@ -1,11 +1,14 @@
-/** A connection that leaves HTTP: the head of its last answer, and the socket that its new owner gets. */
+/** Protocol upgrades: the head of the 101 response, and the socket that the new owner receives. */
 import type { Socket } from 'node:net'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
 import { type HttpUpgrade, offersUpgrade } from '#io/net/http.ts'
 import type { UpgradedSocket } from '#io/net/upgraded-socket.ts'
 import type { AnswerWriter } from './answer-writer.ts'
 
-/** Undefined where the request does not offer the protocol, or a header cannot be sent. */
+/**
+ * Renders the 101 response head. Returns undefined if the request does not offer the protocol or a header is
+ * invalid.
+ */
 export function upgradeHead(
   { headers, protocol }: HttpUpgrade,
   head: RequestHead,

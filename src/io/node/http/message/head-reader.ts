@@ -1,6 +1,6 @@
 /**
  * Caches parsed request heads by their bytes. A client repeats the same head, and many clients use the same
- * library. Comparing bytes costs a third as much as parsing them. A refused head is never cached.
+ * library. Comparing the bytes costs a third as much as parsing them. A rejected head is never cached.
  */
 import type { HttpLimits } from '#io/node/http/limits.ts'
 import { readRequestHead, type RequestHead } from './request-head.ts'
@@ -12,7 +12,7 @@ const SLOTS = 256
  */
 const REMEMBERED_BYTES_MAX = 1_024
 
-/** As readRequestHead. */
+/** Like {@link readRequestHead}, with a cache. */
 export type HeadReader = (bytes: Buffer, from: number, end: number) => RequestHead | number
 
 export function createHeadReader(limits: Pick<HttpLimits, 'headersMax'>): HeadReader {
@@ -30,7 +30,7 @@ export function createHeadReader(limits: Pick<HttpLimits, 'headersMax'>): HeadRe
   }
 }
 
-/** Its length and three of its bytes: enough to keep libraries apart, and a collision only costs a reading. */
+/** Hashes the length and three bytes. That separates client libraries, and a collision only costs a parse. */
 function slotOf(bytes: Buffer, from: number, end: number): number {
   const middle = bytes[from + ((end - from) >> 1)] ?? 0
   const mix = (end - from) * 31 + (bytes[end - 1] ?? 0) * 7 + (bytes[end - 3] ?? 0) * 3 + middle

@@ -1,14 +1,17 @@
-/** Bytes that stay in memory after the turn that read them. A socket reads up to 64 KiB at once, and any view keeps all of it alive. */
+/**
+ * Copy helpers for bytes that outlive the read that produced them. A socket reads up to 64 KiB at once, and
+ * any view keeps that whole buffer alive.
+ */
 
 /** A buffer may be twice as large as the bytes kept from it, plus this margin. */
 const SPARE_BYTES_MAX = 4_096
 
-/** The same bytes, copied where they would keep a much larger buffer alive. */
+/** Returns `bytes`, or a copy if they would keep a much larger buffer alive. */
 export function kept(bytes: Buffer): Buffer {
   return bytes.buffer.byteLength <= 2 * bytes.length + SPARE_BYTES_MAX ? bytes : alone(bytes)
 }
 
-/** A copy that shares its buffer with no other bytes. */
+/** Returns a copy that shares its buffer with no other bytes. */
 function alone(bytes: Buffer): Buffer {
   return joined(bytes, bytes.subarray(bytes.length))
 }
@@ -23,7 +26,7 @@ export function joined(first: Buffer, second: Buffer): Buffer {
   return both
 }
 
-/** A plain view: the pure layers know no Buffer. */
+/** Returns a plain Uint8Array view, because platform-independent code does not use Buffer. */
 export function viewOf({ buffer, byteOffset, length }: Buffer): Uint8Array {
   return new Uint8Array(buffer, byteOffset, length)
 }

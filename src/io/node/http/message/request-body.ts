@@ -10,12 +10,15 @@ import { kept, viewOf } from './kept-bytes.ts'
 export interface BodyReader {
   /** Consumes the body's bytes, starting at `from`. @returns the offset of the remaining bytes */
   take(bytes: Buffer, from: number): number
-  /** `more`: incomplete; `whole`: `body` is complete; a number: the HTTP status of a refusal. */
+  /**
+   * `more`: incomplete. `whole`: `body` is complete. A number: the HTTP status with which to reject the
+   * request.
+   */
   readonly state: 'more' | 'whole' | number
   readonly body: Uint8Array
-  /** What has arrived of it. */
+  /** The body bytes received so far. */
   readonly length: number
-  /** Held until it is whole. */
+  /** The memory held until the body is complete. */
   readonly heldBytes: number
 }
 
@@ -26,7 +29,11 @@ export type BodyLimits = Pick<HttpLimits, 'chunksMax' | 'chunkTextBytesMax'> & {
 const CAPACITY_LEAST = 4_096
 const EMPTY = new Uint8Array(0)
 
-/** @param length not above the limit: a longer one has been refused by its head */
+/**
+ * Creates a reader for a body with a Content-Length.
+ *
+ * @param length within the size limit, which was checked with the head
+ */
 export function createSizedBody(length: number): BodyReader {
   const store = new Store()
   const reader = readerOf((bytes, from) => {
@@ -54,14 +61,14 @@ function readerOf(take: BodyReader['take']): OwnReader {
   return { take, state: 'more', body: EMPTY, length: 0, heldBytes: 0 }
 }
 
-/** What the next bytes of a chunked body are. All but the data are lines. */
+/** What the chunked parser expects next. Everything but the data is a line. */
 type Expected = 'size' | 'data' | 'end of data' | 'trailer'
 
 const TAB = 9
 const CR = 13
 const LF = 10
 const TOKEN = String.raw`[!#$%&'*+\-.^_\`|~\w]+`
-/** Seven digits are 256 MiB: above any limit of ours, and exact. */
+/** Seven hex digits reach 256 MiB, which is above every limit here and exact as a number. */
 const SIZE_LINE = new RegExp(
   String.raw`^([\da-f]{1,7})[\t ]*(?:;[\t ]*${TOKEN}(?:[\t ]*=[\t ]*(?:${TOKEN}|"(?:[^"\\]|\\.)*"))?[\t ]*)*$`,
   'i',
@@ -78,7 +85,7 @@ export function createChunkedBody({ bodyBytesMax, chunksMax, chunkTextBytesMax }
   let sawCr = false
   let textBytes = 0
   let chunks = 0
-  /** Of the data of the chunk in hand. */
+  /** The remaining data bytes of the current chunk. */
   let left = 0
 
   const takeLineByte = (byte: number): void => {
@@ -130,7 +137,7 @@ export function createChunkedBody({ bodyBytesMax, chunksMax, chunkTextBytesMax }
   return reader
 }
 
-/** Doubles, so that a declared length costs nothing before its bytes are there. */
+/** A buffer that grows by doubling, so that a declared length costs no memory before the bytes arrive. */
 class Store {
   #held: Uint8Array = EMPTY
   length = 0

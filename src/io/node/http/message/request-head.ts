@@ -1,15 +1,15 @@
 /**
- * Strict parser for the head of an HTTP/1.1 request. Input that two parsers could read differently is refused
- * (RFC 9112 §2.2, §5, §6.3, §11.2). A proxy and this server must always agree on where a request ends.
+ * Strict parser for the head of an HTTP/1.1 request. It rejects input that two parsers could read differently
+ * (RFC 9112 §2.2, §5, §6.3, §11.2), so that a proxy and this server always agree on where a request ends.
  */
 import type { HttpLimits } from '#io/node/http/limits.ts'
 
 export interface RequestHead {
   readonly method: string
-  /** Path with query; of an absolute target only this part (RFC 9112 §3.2.2). */
+  /** Path and query. An absolute target is reduced to these (RFC 9112 §3.2.2). */
   readonly target: string
   readonly headers: Readonly<Record<string, string | undefined>>
-  /** Content-length, or 0 where there is none. */
+  /** The Content-Length, or 0 if there is none. */
   readonly length: number
   readonly chunked: boolean
   readonly keepAlive: boolean
@@ -26,7 +26,7 @@ const COLON = 58
 const TOKEN = 1
 const VALUE = 2
 const TARGET = 4
-/** What each byte may be part of. */
+/** Character classes of each byte, as bit flags. */
 const classes = Uint8Array.from({ length: 256 }, (_, byte) => {
   const character = String.fromCharCode(byte)
   const token = /[!#$%&'*+\-.^_`|~0-9A-Za-z]/.test(character) ? TOKEN : 0
@@ -34,12 +34,12 @@ const classes = Uint8Array.from({ length: 256 }, (_, byte) => {
   return token | value | (byte > SPACE && byte < 127 ? TARGET : 0)
 })
 
-/** Others are refused here; which of these a target answers is its handler's business. */
+/** Other methods are rejected here. The handler decides which of these a target supports. */
 const METHODS = ['POST', 'GET', 'OPTIONS', 'HEAD', 'PUT', 'DELETE', 'PATCH']
 
-/** Fields that say where a request goes and ends: a second copy is refused. */
+/** Fields that determine routing and framing. A duplicate is rejected. */
 const FRAMING: ReadonlySet<string> = new Set(['host', 'content-length', 'transfer-encoding', 'expect'])
-/** Fields with one value: a second copy must be equal. Others are joined as a list. */
+/** Single-valued fields: a duplicate must be equal. Duplicates of other fields are joined into a list. */
 const SINGLE: ReadonlySet<string> = new Set([
   ...FRAMING,
   'content-type',
@@ -48,7 +48,7 @@ const SINGLE: ReadonlySet<string> = new Set([
   'x-min-block',
 ])
 
-/** Names that most requests have, so that no text is made for them. */
+/** Common field names, which are matched without allocating a string. */
 const COMMON = [
   ...SINGLE,
   'connection',
@@ -67,8 +67,10 @@ const commonByLength: readonly (readonly { readonly name: string; readonly bytes
   )
 
 /**
- * @param end where the head's closing CR LF CR LF begins
- * @returns the head, or the status of the refusal
+ * Parses a request head.
+ *
+ * @param end the offset of the closing CR LF CR LF
+ * @returns the head, or the HTTP status with which to reject it
  */
 export function readRequestHead(
   bytes: Buffer,
@@ -108,7 +110,7 @@ function readRequestLine(bytes: Buffer, from: number): RequestLine | number {
   return { method, target, minorVersion: version[7] === '1' ? 1 : 0, next: at + 11 }
 }
 
-/** The path and query of a target; undefined where it has none. */
+/** Returns the path and query of a request target, or undefined if it has none. */
 export function originForm(target: string, method: string): string | undefined {
   if (target.startsWith('/')) return target
   if (target === '*') return method === 'OPTIONS' ? target : undefined
@@ -127,7 +129,7 @@ function readHeaders(bytes: Buffer, from: number, end: number, headersMax: numbe
   while (at < end) {
     const nameAt = at
     while (is(bytes[at], TOKEN)) at++
-    // No name, a space before the colon, or a line that continues the one before.
+    // An empty name, a space before the colon, or obsolete line folding.
     if (at === nameAt || bytes[at] !== COLON) return 400
     if (++count > headersMax) return 431
     const name = nameOf(bytes, nameAt, at)
@@ -138,7 +140,7 @@ function readHeaders(bytes: Buffer, from: number, end: number, headersMax: numbe
     if (bytes[at] !== CR || bytes[at + 1] !== LF) return 400 // a bare CR or LF, NUL, or another control
     let valueEnd = at
     while (valueEnd > valueAt && isBlank(bytes[valueEnd - 1])) valueEnd--
-    if (valueEnd < at && name === 'transfer-encoding') return 400 // some parsers take the blank for a part of the coding
+    if (valueEnd < at && name === 'transfer-encoding') return 400 // some parsers treat the blank as part of the coding
     const value = bytes.toString('latin1', valueAt, valueEnd)
     const before = headers[name]
     if (before === undefined) headers[name] = value
@@ -159,7 +161,7 @@ function nameOf(bytes: Buffer, from: number, to: number): string {
   return bytes.toString('latin1', from, to).toLowerCase()
 }
 
-/** Where the request ends and whether another may follow: RFC 9112 §6.3, §9.3. */
+/** Determines where the request ends and whether another may follow (RFC 9112 §6.3, §9.3). */
 function readFraming(line: RequestLine, headers: Headers): RequestHead | number {
   const { method, target, minorVersion } = line
   if (minorVersion === 1 && headers['host'] === undefined) return 400

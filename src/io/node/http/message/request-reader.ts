@@ -9,7 +9,10 @@ import { type BodyReader, createChunkedBody, createSizedBody } from './request-b
 import type { RequestHead } from './request-head.ts'
 import { phraseOf } from './response-head.ts'
 
-/** Nothing that follows on the connection can be trusted to be a request. */
+/**
+ * The error response to an invalid request. The bytes that follow on the connection cannot be trusted to be a
+ * request.
+ */
 export class Refusal {
   readonly status: number
   readonly text: string
@@ -31,9 +34,9 @@ export class RequestReader {
   readonly #limits: ReaderLimits
   readonly #readHead: HeadReader
   #unparsed: Buffer = EMPTY
-  /** How much of it has been searched for the end of a head. */
+  /** How many unparsed bytes have been searched for the end of a head. */
   #searchedBytes = 0
-  /** Of a body that did not come together with its head. */
+  /** The reader of a body that did not arrive together with its head. */
   #body: BodyReader | undefined
 
   constructor(limits: ReaderLimits, readHead: HeadReader) {
@@ -45,11 +48,11 @@ export class RequestReader {
   get waitingBytes(): number {
     return this.#unparsed.length
   }
-  /** A part of a head is there. */
+  /** True if part of a head has arrived. */
   get isInHead(): boolean {
     return this.#searchedBytes > 0
   }
-  /** What has arrived of the body in hand. */
+  /** The bytes of the current body received so far. */
   get bodyBytes(): number {
     return this.#body?.length ?? 0
   }
@@ -75,17 +78,17 @@ export class RequestReader {
     return left
   }
 
-  /** @returns undefined where more bytes are needed */
+  /** Parses the next head. Returns undefined if more bytes are needed. */
   takeHead(): RequestHead | Refusal | undefined {
     const bytes = this.#unparsed
     const { headBytesMax, bodyBytesMax } = this.#limits
     const from = leadingEmptyLine(bytes)
-    if (from === undefined) return new Refusal(400, 'this is not an HTTP request')
+    if (from === undefined) return new Refusal(400, 'not an HTTP request')
     if (bytes.length === from) return undefined
     const end = bytes.indexOf(HEAD_END, Math.max(from, this.#searchedBytes - HEAD_END.length + 1))
     if (end < 0 || end - from > headBytesMax) {
       if (bytes.length - from > headBytesMax)
-        return new Refusal(431, `the head is over ${headBytesMax} bytes`)
+        return new Refusal(431, `request head exceeds ${headBytesMax} bytes`)
       this.#searchedBytes = bytes.length
       return undefined
     }
@@ -100,12 +103,12 @@ export class RequestReader {
     return !chunked && this.#unparsed.length >= length
   }
 
-  /** For a body that is there. */
+  /** Discards a body that has fully arrived. */
   skipBody({ length }: RequestHead): void {
     this.#advance(length)
   }
 
-  /** @returns undefined where more bytes are needed */
+  /** Reads the body of `head`. Returns undefined if more bytes are needed. */
   takeBody(head: RequestHead): Uint8Array | Refusal | undefined {
     if (this.#body === undefined) {
       if (this.hasBody(head)) {
@@ -120,7 +123,7 @@ export class RequestReader {
     this.#advance(reader.take(this.#unparsed, 0))
     if (reader.state === 'more') return undefined
     if (reader.state === 413) return tooLarge(head, this.#limits.bodyBytesMax)
-    if (reader.state !== 'whole') return new Refusal(reader.state, 'the chunks of the body cannot be read')
+    if (reader.state !== 'whole') return new Refusal(reader.state, 'malformed chunked body')
     this.#body = undefined
     return reader.body
   }
@@ -137,7 +140,7 @@ export class RequestReader {
 function leadingEmptyLine(bytes: Buffer): number | undefined {
   let from = 0
   if (bytes[0] === CR) {
-    if (bytes.length === 1) return 1 // its LF is to come
+    if (bytes.length === 1) return 1 // the LF has not arrived yet
     if (bytes[1] !== LF) return undefined
     from = 2
   }
@@ -145,7 +148,7 @@ function leadingEmptyLine(bytes: Buffer): number | undefined {
   return first === undefined || (first >= 65 && first <= 90) ? from : undefined
 }
 
-/** As geth says it. */
+/** Uses geth's wording. */
 function tooLarge({ chunked, length }: RequestHead, bytesMax: number): Refusal {
   return new Refusal(413, `content length too large (${chunked ? 'chunked' : length}>${bytesMax})`)
 }

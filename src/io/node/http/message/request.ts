@@ -1,4 +1,4 @@
-/** A request as its handler sees it. Rarely used properties are created lazily. */
+/** The HttpRequest that a handler receives. Rarely used properties are created lazily. */
 import { Fault } from '#lib/fault.ts'
 import type { HttpRequest } from '#io/net/http.ts'
 import type { RequestHead } from './request-head.ts'
@@ -45,10 +45,10 @@ export class Request implements HttpRequest {
 }
 
 function clientGone(): Fault {
-  return new Fault('net/client-gone', 'the client went away')
+  return new Fault('net/client-gone', 'client disconnected')
 }
 
-/** Who asks. */
+/** The remote end of the connection. */
 export interface Peer {
   readonly remote: string
 }

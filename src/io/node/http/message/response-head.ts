@@ -1,6 +1,6 @@
 /**
- * Renders response heads. Answers at one block repeat the same fields, so the last lines are cached. Only
- * newly rendered lines are checked for response splitting (RFC 9110 §5.5).
+ * Renders response heads. Responses for the same block repeat the same fields, so the last rendered lines are
+ * cached. Only newly rendered lines are checked for response splitting (RFC 9110 §5.5).
  */
 const PHRASES: Readonly<Record<number, string>> = {
   101: 'Switching Protocols',
@@ -31,17 +31,20 @@ export function phraseOf(status: number): string {
 export interface ResponseFacts {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
-  /** Undefined: the end of the connection is the end of the body. */
+  /** Undefined if closing the connection ends the body. */
   readonly bodyBytes: number | 'chunked' | undefined
   /** The `connection` header. Undefined if HTTP/1.1 keeps the connection open by default. */
   readonly connection: 'close' | 'keep-alive' | 'upgrade' | undefined
-  /** Seconds since 1970. Sent because RFC 9110 §6.6.1 asks it of a server with a clock; made once a second. */
+  /**
+   * Unix time for the `date` header, which RFC 9110 §6.6.1 requires of a server with a clock. It is rendered
+   * once a second.
+   */
   readonly dateSeconds: number
 }
 
 export type ResponseHeadWriter = (facts: ResponseFacts) => string
 
-/** The writer throws if a header's name or value is invalid. */
+/** Creates a head renderer, which throws if a header's name or value is invalid. */
 export function createResponseHeadWriter(): ResponseHeadWriter {
   let lines = ''
   let lastHeaders: Readonly<Record<string, string>> | undefined
@@ -84,7 +87,11 @@ function lengthLineOf(bodyBytes: ResponseFacts['bodyBytes']): string {
   return bodyBytes === 'chunked' ? 'transfer-encoding: chunked\r\n' : `content-length: ${bodyBytes}\r\n`
 }
 
-/** @param checked the last fields; often only a request id differs from them */
+/**
+ * Renders and validates header lines.
+ *
+ * @param checked the previous fields, which need no second check. Often only a request ID differs.
+ */
 function linesOf(
   headers: Readonly<Record<string, string>>,
   checked: Record<'names' | 'values', readonly string[]>,
@@ -99,8 +106,8 @@ function linesOf(
       !isChecked &&
       (!/^[!#$%&'*+\-.^_`|~0-9A-Za-z]+$/.test(name) || !/^[\t\x20-\x7e\x80-\xff]*$/.test(value))
     )
-      throw new TypeError(`the header ${JSON.stringify(name)} cannot be sent: ${JSON.stringify(value)}`)
+      throw new TypeError(`invalid response header ${JSON.stringify(name)}: ${JSON.stringify(value)}`)
     lines.push(`${name}: ${value}\r\n`)
   }
-  return lines.join('') // a text made with += stays a tree of pieces, which each write would walk
+  return lines.join('') // a string built with += stays a rope, which every write would traverse
 }

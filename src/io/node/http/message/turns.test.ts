@@ -3,7 +3,10 @@ import test from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { Turns, type TurnTaker } from './turns.ts'
 
-/** Each letter is a connection that has read. `s` is slow. In the result a capital is a send, and | ends the reading. */
+/**
+ * Each letter of `reads` is a connection that has read data; `s` is slow. In the result a capital is a send,
+ * and | marks the end of the reads.
+ */
 async function orderOf(reads: string): Promise<string> {
   let [order, nowMs] = ['', 0]
   const turns = new Turns({ batchConnectionsMax: 4, batchDelayMaxMs: 1 }, () => nowMs)
@@ -24,9 +27,9 @@ async function orderOf(reads: string): Promise<string> {
 }
 
 for (const [fact, reads, order] of [
-  ['connections that are read together are answered together', 'abc', '|abcABC'],
-  ['a full turn is taken at once', 'abcde', 'abcdABCD|eE'],
-  ['answers do not wait for more than one slow request', 'asb', '|asASbB'],
-  ['a single client does not wait for a turn', 'aaaa', 'aaAAaAaA|'],
+  ['RequestBatcher handles connections that read together as one batch', 'abc', '|abcABC'],
+  ['RequestBatcher runs a full batch immediately', 'abcde', 'abcdABCD|eE'],
+  ['RequestBatcher delays responses for at most one slow request', 'asb', '|asASbB'],
+  ['RequestBatcher does not delay a single client', 'aaaa', 'aaAAaAaA|'],
 ] as const)
   test(fact, async () => assert.equal(await orderOf(reads), order))

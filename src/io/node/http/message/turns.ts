@@ -1,12 +1,13 @@
 /**
- * Takes the requests of many connections together: all are read, then all are answered, then all answers are written.
- * Taken one by one, between two calls of the kernel each, a small request was measured to cost
- * up to twice as much. A turn ends before the event loop waits again, so nothing waits for a request that is not there.
+ * Batches the requests of many connections: all are read, then all are handled, then all responses are
+ * written. Handled one by one between two system calls, a small request was measured to cost up to twice as
+ * much. A batch runs before the event loop blocks again, so it never waits for requests that have not
+ * arrived.
  */
 import { performance } from 'node:perf_hooks' // the global is a getter
 
 export interface TurnTaker {
-  /** Answers what has been read, and keeps small answers back. */
+  /** Handles the requests that have been read, and buffers small responses. */
   take(): void
   send(): void
 }
@@ -27,7 +28,7 @@ export class Turns {
     this.#nowMs = nowMs
   }
 
-  /** For a connection that has just read. */
+  /** Adds a connection that has just read data to the batch. */
   add(taker: TurnTaker): void {
     // A single client gains nothing by waiting.
     const isRepeated = taker === this.#last
@@ -37,7 +38,7 @@ export class Turns {
     else if (count === 1) setImmediate(this.run)
   }
 
-  /** Ends the turn now. */
+  /** Runs the current batch now. */
   readonly run = (): void => {
     const takers = this.#takers
     if (takers.length === 0) return

@@ -1,6 +1,7 @@
 /**
- * Compares our parser with llhttp on mutated heads. Ours may refuse more, but must never accept a head that
- * llhttp refuses. It must not see a different body or number of requests, or keep the connection open longer.
+ * Differential test of Drover's head parser against llhttp on mutated heads. Drover's parser may reject more,
+ * but must never accept a head that llhttp rejects. It must not see a different body or number of requests,
+ * or keep the connection open longer.
  */
 import { readRequestHead } from '#io/node/http/message/request-head.ts'
 import { readByLlhttp } from './llhttp.ts'
@@ -16,7 +17,7 @@ export interface Comparison {
 
 const DIFFERENCES_MAX = 10
 const HEADERS_MAX = 100
-/** Longer ones, which a mutated length may ask for, are not sent: of these only the head is compared. */
+/** A mutated length may exceed this. Such a body is not sent, and only the head is compared. */
 const BODY_BYTES_MAX = 10_000
 
 export function compareHeads(count: number, seed: number): Comparison {
@@ -40,9 +41,9 @@ export function compareHeads(count: number, seed: number): Comparison {
       continue
     }
     const problem = theirs.refused
-      ? 'accepted by us, refused by llhttp'
+      ? 'accepted by Drover, rejected by llhttp'
       : theirs.upgrade || (typeof ours !== 'number' && ours.length > BODY_BYTES_MAX)
-        ? undefined // of an upgrade llhttp leaves the rest to the other protocol
+        ? undefined // after an upgrade llhttp leaves the rest to the other protocol
         : differing(ours.keepAlive, chunked ? 'hi' : body, theirs)
     if (problem === undefined) acceptedByBoth++
     else differences.push(`seed ${seed}, head ${i}: ${problem}: ${JSON.stringify(bytes.toString('latin1'))}`)
@@ -55,8 +56,8 @@ function differing(
   body: string,
   theirs: ReturnType<typeof readByLlhttp>,
 ): string | undefined {
-  if (theirs.messages !== 1) return `${theirs.messages} requests for llhttp`
-  if (theirs.body !== body) return `another body for llhttp: ${theirs.body}`
-  if (keepAlive && !theirs.keepAlive) return 'we would keep a connection that llhttp ends'
+  if (theirs.messages !== 1) return `llhttp parsed ${theirs.messages} requests`
+  if (theirs.body !== body) return `llhttp parsed a different body: ${theirs.body}`
+  if (keepAlive && !theirs.keepAlive) return 'Drover would keep alive a connection that llhttp closes'
   return undefined
 }

@@ -1,7 +1,7 @@
-/** Node's own HTTP parser, as a reference for the same bytes. */
+/** Runs llhttp, Node's built-in HTTP parser, as the reference in differential tests. */
 import { createRequire } from 'node:module'
 
-/** Of Node's internals, what is used here. */
+/** The subset of Node's internal parser API that is used here. */
 interface Parser {
   initialize(type: number, resource: object, maxHeaderSize: number): void
   execute(bytes: Buffer): number | Error
@@ -19,7 +19,7 @@ interface ParserKind {
 const { HTTPParser } = createRequire(import.meta.url)('node:_http_common') as { HTTPParser: ParserKind }
 
 export interface Reading {
-  /** It found no head, or an error in the bytes. */
+  /** True if llhttp found no head or reported an error. */
   readonly refused: boolean
   readonly messages: number
   readonly body: string

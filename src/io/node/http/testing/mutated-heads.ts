@@ -1,4 +1,7 @@
-/** Request heads from a seed: assembled from fields that frame a request, then hit at random places with the bytes that parsers differ about. */
+/**
+ * Seeded generator of request heads for fuzzing. Each head is built from framing fields and then mutated at
+ * random offsets with bytes that parsers disagree on.
+ */
 const METHODS = ['POST', 'POST', 'GET', 'OPTIONS', 'HEAD', 'PUT']
 const TARGETS = ['/', '/', '/a?b=c', 'http://x/', '*']
 const FIELDS = [
@@ -26,7 +29,9 @@ const STRANGE = [
   ...['\r\n', '\n\r', '\r\n ', '\r\n\r\n'],
 ]
 
-/** @returns a function that gives the next head, ending in its empty line unless a mutation took it */
+/**
+ * Returns a function that generates the next head. Each ends in an empty line, unless a mutation removed it.
+ */
 export function headsFrom(seed: number): () => Buffer {
   let state = seed >>> 0
   const below = (n: number): number => {

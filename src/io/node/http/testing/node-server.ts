@@ -27,7 +27,11 @@ import { originForm } from '#io/node/http/message/request-head.ts'
 /** How often Node checks for request timeouts. Its default of 30 s would stretch a 10 s timeout to 40 s. */
 const CHECK_MS = 500
 
-/** @param limits overrides of the default limits, for tests */
+/**
+ * Creates an HttpServer on node:http.
+ *
+ * @param limits overrides of the default limits, for tests
+ */
 export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServer {
   const all = { ...limitValues(), ...limits }
   return {
@@ -51,7 +55,8 @@ export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServ
           : createTlsServer({ ...settings, ...certificate }, onRequest)
       server.maxHeadersCount = all.headersMax
       server.maxConnections = all.connectionsMax
-      // A client that neither sends nor takes for this long is cut, so unread answers are not held for ever.
+      // Disconnect a client that neither sends nor reads for this long, so that unread responses are not held
+      // forever.
       server.timeout = all.idleTimeMaxMs
       const place = { host, port, ...(shared !== undefined && { shared }) }
       const bound = await listenAt(server, place)
@@ -62,7 +67,7 @@ export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServ
         async close({ graceMs, idleGraceMs = 0 }) {
           const closed = Promise.withResolvers<void>()
           draining = true
-          // Node's own close ends idle connections at once.
+          // Node's HTTP `close` would close idle connections immediately.
           NetServer.prototype.close.call(server, () => closed.resolve())
           const idle = setTimeout(() => server.closeIdleConnections(), Math.min(idleGraceMs, graceMs))
           const cut = setTimeout(() => server.closeAllConnections(), graceMs)
@@ -100,7 +105,7 @@ function enter(
   void answer(request, response, head, { ...inside, gate })
 }
 
-/** Undefined where the target has no path. */
+/** Returns undefined if the request target has no path. */
 function headOf(request: IncomingMessage): HttpHead | undefined {
   const method = request.method ?? 'GET'
   const target = originForm(request.url ?? '/', method)
@@ -116,7 +121,7 @@ async function answer(
 ): Promise<void> {
   const controller = new AbortController()
   response.on('close', () => {
-    if (!response.writableFinished) controller.abort(new Fault('net/client-gone', 'the client went away'))
+    if (!response.writableFinished) controller.abort(new Fault('net/client-gone', 'client disconnected'))
   })
   try {
     const hasLength = request.headers['content-length'] !== undefined
@@ -137,15 +142,16 @@ async function answer(
       })
     else send(response, answer as HttpResponse<WholeBody>)
   } catch {
-    // The body or the answer broke off, or the handler has a bug that it has logged. Only this request ends.
+    // The request body or the response failed, or the handler has a bug that it has logged. Only this request
+    // fails.
     if (!response.headersSent) send(response, plain(500, 'internal error'))
     else response.destroy()
   }
 }
 
 /**
- * The body, or a refusal. After a refusal the rest is read and dropped, so that the client receives the
- * response.
+ * Reads the body, or returns an error response. After a rejection the rest is read and discarded, so that the
+ * client receives the response.
  */
 function readBody(
   request: IncomingMessage,
@@ -165,7 +171,7 @@ function readBody(
     resolve(parts.length === 1 ? view(parts[0] as Uint8Array) : view(Buffer.concat(parts))),
   )
   request.on('error', reject)
-  request.on('close', () => reject(new Fault('net/client-gone', 'the client went away')))
+  request.on('close', () => reject(new Fault('net/client-gone', 'client disconnected')))
   return promise
 }
 
@@ -173,12 +179,12 @@ function addressOf({ socket }: IncomingMessage): string {
   return (socket.remoteAddress ?? '').replace(/^::ffff:(?=\d+\.)/i, '')
 }
 
-/** A plain view: the pure layers know no Buffer. */
+/** Returns a plain Uint8Array view, because platform-independent code does not use Buffer. */
 function view(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
 }
 
-/** As geth says it. */
+/** Uses geth's wording. */
 function tooLarge(request: IncomingMessage, bytesMax: number): HttpResponse<WholeBody> {
   const length = request.headers['content-length'] ?? 'chunked'
   return plain(413, `content length too large (${length}>${bytesMax})`)
@@ -194,7 +200,12 @@ function send(response: ServerResponse, answer: HttpResponse<WholeBody>): void {
   response.end(bytes)
 }
 
-/** @throws where the stream breaks off. Its client gets a 500 if nothing has been sent, or else a connection that is reset */
+/**
+ * Sends a streamed response.
+ *
+ * @throws if the stream fails. The client then gets a 500 if nothing was sent yet, and a connection reset
+ *   otherwise.
+ */
 async function sendStream(
   response: ServerResponse,
   { status, headers, taken }: HttpResponse,
@@ -225,7 +236,7 @@ async function sendStream(
   response.end()
 }
 
-/** Resolves when the system has the bytes, or the client is gone. */
+/** Writes bytes, and resolves when the OS has accepted them or the client has disconnected. */
 function written(response: ServerResponse, bytes: Uint8Array): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>()
   if (bytes.length === 0) resolve()

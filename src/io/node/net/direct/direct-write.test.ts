@@ -17,7 +17,7 @@ async function rig(t: TestContext) {
   }
 }
 
-test('direct bytes never pass those that wait in the stream', async (t) => {
+test('DirectWriter never overtakes bytes that are queued in the stream', async (t) => {
   const { near, far, direct } = await (await rig(t))()
   const pieces = Array.from({ length: 200 }, (_, i) => Buffer.alloc(100_001, i))
   const heard = buffer(far)
@@ -32,7 +32,7 @@ test('direct bytes never pass those that wait in the stream', async (t) => {
   assert.ok(taken[0] !== 0 && taken.includes(0), 'both ways were used')
 })
 
-test('a destroyed socket writes nothing to the next owner of its descriptor', async (t) => {
+test('DirectWriter does not write to the reused descriptor of a destroyed socket', async (t) => {
   const open = await rig(t)
   const { near, direct } = await open()
   near.destroy()
@@ -40,7 +40,7 @@ test('a destroyed socket writes nothing to the next owner of its descriptor', as
   assert.equal(direct.write('x'), 0)
 })
 
-test('pieces that the system takes in part are continued at the right byte', async (t) => {
+test('DirectWriter.writeAll continues a partial write at the right byte', async (t) => {
   const { near, far, direct } = await (await rig(t))()
   const pieces = Array.from({ length: 3_000 }, (_, i) => Buffer.alloc(10_007, `${i},`))
   const rest = direct.writeAll(pieces)

@@ -1,13 +1,14 @@
 /**
- * Writes to a socket's file descriptor, past Node's stream. That spares a request object and a tick for each write: 1 to
- * 2 µs of 9. The caller gives the bytes that were not taken to the stream, which waits for room and reports errors.
+ * Writes directly to a socket's file descriptor, bypassing Node's stream. That saves a request object and a
+ * tick per write: 1 to 2 µs out of 9. The caller passes any unwritten bytes to the stream, which handles
+ * backpressure and reports errors.
  */
 import { writeSync, writevSync } from 'node:fs'
 import type { Socket } from 'node:net'
 
 export class DirectWriter {
   readonly #socket: Socket
-  /** -1 with TLS, on Windows, and with a Node that does not tell it. */
+  /** -1 with TLS, on Windows, and if Node does not expose the descriptor. */
   readonly #fd: number
 
   constructor(socket: Socket) {
@@ -16,9 +17,10 @@ export class DirectWriter {
   }
 
   /**
-   * Never blocks.
-   * @param data a text has one byte a character. `from` and `to` apply to bytes only.
-   * @returns the number of bytes that the system took
+   * Writes as much as possible without blocking.
+   *
+   * @param data a string is written as Latin-1. `from` and `to` apply to bytes only.
+   * @returns the number of bytes written
    */
   write(data: Uint8Array | string, from = 0, to = data.length): number {
     if (!this.#isFree()) return 0
@@ -31,7 +33,7 @@ export class DirectWriter {
     }
   }
 
-  /** Writes the pieces in one call of the system. @returns the bytes that it did not take */
+  /** Writes the pieces in one system call, and returns the unwritten remainder. */
   writeAll<Piece extends Uint8Array>(pieces: Piece[]): Piece[] {
     if (!this.#isFree()) return pieces
     let taken: number
@@ -52,12 +54,18 @@ export class DirectWriter {
     return this.#fd >= 0
   }
 
-  /** For a write in this turn. -1 if the bytes must go through the stream. */
+  /**
+   * Returns the descriptor for a write in this event loop turn, or -1 if the bytes must go through the
+   * stream.
+   */
   freeDescriptor(): number {
     return this.#isFree() ? this.#fd : -1
   }
 
-  /** The descriptor of a destroyed socket may belong to another one already. */
+  /**
+   * Checks that the socket is open and has nothing queued. A destroyed socket's descriptor may already be
+   * reused.
+   */
   #isFree(): boolean {
     const socket = this.#socket
     return this.#fd >= 0 && socket.writable && socket.writableLength === 0 && socket.writableCorked === 0

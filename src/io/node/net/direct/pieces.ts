@@ -1,10 +1,10 @@
-/** Parts of one text as buffers, few enough for calls into the system. */
+/** Converts the parts of a message into a short list of buffers for a vectored write. */
 import type { Parts } from '#lib/bytes.ts'
 
-/** Below this a copy is cheaper than a piece of its own. */
+/** Below this size, copying a part is cheaper than writing it as a separate buffer. */
 const JOINED_BYTES_MAX = 4_096
 
-/** Large parts as they are, small neighbours joined. */
+/** Keeps large parts as they are and concatenates adjacent small ones. */
 export function piecesOf(parts: Parts): Buffer[] {
   const pieces: Buffer[] = []
   let small: Buffer[] = []

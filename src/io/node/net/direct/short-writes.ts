@@ -1,7 +1,7 @@
 /**
- * Short writes, for notifications to thousands of sockets. Their parts are joined in one array that all sockets of the
- * thread share. Half of a notification's cost is in the kernel, so `writeTogether` collects the writes, and the native
- * addon spreads them over several cores.
+ * Batches short writes, for notifications to thousands of sockets. Their parts are concatenated in one buffer
+ * that all sockets of the thread share. Half the cost of a notification is in the kernel, so
+ * `batchShortWrites` collects the writes and the native addon spreads them over several CPU cores.
  */
 import { availableParallelism } from 'node:os'
 import type { Parts } from '#lib/bytes.ts'
@@ -20,21 +20,24 @@ export interface ManySender {
 
 export interface ShortWriter {
   readonly direct: DirectWriter
-  /** True from `writeShort` until its write is made. The writer must flush before it writes again. */
+  /** True from `writeShort` until the write is performed. The writer must flush before it writes again. */
   isWaiting: boolean
-  /** Gets the bytes that the system did not take. Must not cause another write. */
+  /** Receives the bytes that the OS did not accept. Must not cause another write. */
   queue(rest: Buffer): void
-  /** Follows `queue`. */
+  /** Called after `queue`. */
   onQueued(): void
 }
 
 const joined = Buffer.allocUnsafeSlow(JOINED_BYTES_MAX)
 let waiting: { readonly writer: ShortWriter; readonly from: number; readonly to: number }[] = []
 let usedBytes = 0
-/** Defined while writes are collected. */
+/** Defined while a batch is being collected. */
 let sender: ManySender | undefined
 
-/** Short writes that `run` causes leave when it returns, at the latest. It must not end a socket. */
+/**
+ * Collects the short writes that `run` makes, and performs them by the time it returns. `run` must not end a
+ * socket.
+ */
 export function writeTogether(through: ManySender, run: () => void): void {
   sender = through
   try {
@@ -45,7 +48,10 @@ export function writeTogether(through: ManySender, run: () => void): void {
   }
 }
 
-/** @returns false if the parts are too long. Nothing is written then. */
+/**
+ * Writes the parts, or adds them to the current batch. Returns false, and writes nothing, if they are too
+ * long.
+ */
 export function writeShort(parts: Parts, writer: ShortWriter): boolean {
   const from = usedBytes
   let to = from
