@@ -1,5 +1,5 @@
 /**
- * `npm run test:chaos -- PART [--quick] [--flag value …]`: runs test/chaos/PART.chaos.ts, or all parts. Each part
+ * `npm run test:chaos -- SCENARIO [--quick] [--flag value …]`: runs test/chaos/PART.chaos.ts, or all parts. Each part
  * prints a line with its verdict and a line of JSON with its counts. The exit code is 1 if a check failed. A
  * part that needs a missing program is skipped with a message. If no part ran, the exit code is 3.
  */
@@ -18,7 +18,7 @@ const names = readdirSync(dir).flatMap((file) => (file.endsWith('.chaos.ts') ? [
 const [part, ...words] = process.argv.slice(2)
 if (part === undefined || (part !== 'all' && !names.includes(part))) {
   console.error(
-    `usage: npm run test:chaos -- PART [--quick] [--help] [--flag value …]; PART is all, or one of: ${names.join(', ')}`,
+    `usage: npm run test:chaos -- SCENARIO [--quick] [--help] [--flag value …]; PART is all, or one of: ${names.join(', ')}`,
   )
   process.exit(2)
 }

@@ -35,7 +35,7 @@ groups:
           summary: Two masters differ about a block
           description: 'The head stays at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, whose state may be wrong. The masters’ logs name both, and a key. Ask a client that you trust for that key. Then shut the wrong master out: drover fence MASTER --from BLOCK.'
       - alert: DroverClientDown
-        expr: min by (cluster) (drover_master_condition{code="master/client-away"}) == 1
+        expr: min by (cluster) (drover_master_condition{code="master/client-unreachable"}) == 1
         for: 30s
         labels:
           severity: critical
@@ -43,7 +43,7 @@ groups:
           summary: The execution client is gone
           description: 'Users can read up to {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}. No new block comes. Transactions are refused. If attached to a running node: Transactions are refused, and so are reads that only the client can answer. Start the client again. The masters go on by themselves.'
       - alert: DroverChainStalled
-        expr: max by (cluster) (drover_replica_condition{code="chain/stalled"}) == 1 unless on (cluster) min by (cluster) (drover_master_condition{code="master/client-away"}) == 1
+        expr: max by (cluster) (drover_replica_condition{code="chain/stalled"}) == 1 unless on (cluster) min by (cluster) (drover_master_condition{code="master/client-unreachable"}) == 1
         for: 15s
         labels:
           severity: critical
@@ -51,7 +51,7 @@ groups:
           summary: The chain stands still
           description: 'Users can read up to {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}. Drover works: the client has no newer block. Look at the execution client and at the consensus client beside it.'
       - alert: DroverFeedStalled
-        expr: up{job="drover-feed-host"} == 0 or min by (cluster) (drover_master_condition{code="feed/away"}) == 1
+        expr: up{job="drover-feed-host"} == 0 or min by (cluster) (drover_master_condition{code="feed/unreachable"}) == 1
         for: 30s
         labels:
           severity: critical
@@ -67,7 +67,7 @@ groups:
           summary: All masters are gone
           description: 'Users can read up to {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which grows old. Transactions are refused. If attached to a running node: Transactions are refused, and so are reads that only the client can answer. Start one master: it goes on where the feed ends.'
       - alert: DroverMastersStalled
-        expr: max by (cluster) (drover_master_client_head_block) > max by (cluster) (drover_master_head_block) and on (cluster) sum by (cluster) (increase(drover_master_frames_published_total[1m])) == 0 and on (cluster) max by (cluster) (drover_master_condition{code="feed/away"}) == 0
+        expr: max by (cluster) (drover_master_client_head_block) > max by (cluster) (drover_master_head_block) and on (cluster) sum by (cluster) (increase(drover_master_frames_published_total[1m])) == 0 and on (cluster) max by (cluster) (drover_master_condition{code="feed/unreachable"}) == 0
         for: 1m
         labels:
           severity: critical
@@ -121,9 +121,9 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: the disk is full: no block is written until there is room"
-          description: "Make room: it goes on by itself."
+          description: "Free disk space; writing resumes automatically."
       - alert: DroverCopyStalled
-        expr: drover_replica_condition{code="copy/stalled"} == 1
+        expr: drover_replica_condition{code="state-sync/stalled"} == 1
         for: 5m
         labels:
           severity: warning
@@ -131,7 +131,7 @@ groups:
           summary: "{{ $labels.instance }}: the copy of the state does not go on: the execution client answers for what is missing"
           description: The log of the replica has the reason; it tries again by itself.
       - alert: DroverFeedAway
-        expr: drover_replica_condition{code="feed/away"} == 1 or drover_master_condition{code="feed/away"} == 1
+        expr: drover_replica_condition{code="feed/unreachable"} == 1 or drover_master_condition{code="feed/unreachable"} == 1
         for: 5m
         labels:
           severity: warning
@@ -155,7 +155,7 @@ groups:
           summary: "{{ $labels.instance }}: the feed has been silent for longer than --stale-after: this replica leaves until it hears it again"
           description: Look at the masters, and at the feed host or the brokers.
       - alert: DroverFeedShort
-        expr: drover_replica_condition{code="feed/short"} == 1
+        expr: drover_replica_condition{code="feed/low-retention"} == 1
         for: 5m
         labels:
           severity: warning
@@ -163,7 +163,7 @@ groups:
           summary: "{{ $labels.instance }}: the feed covers this store for a short time only: stopped for longer it is lost"
           description: Do not stop this replica for long, and let the feed keep more.
       - alert: DroverFeedUnagreed
-        expr: drover_master_condition{code="feed/unagreed"} == 1
+        expr: drover_master_condition{code="feed/unconfirmed"} == 1
         for: 15s
         labels:
           severity: critical
@@ -179,13 +179,13 @@ groups:
           summary: "{{ $labels.instance }}: memory is short: new requests are refused until there is more"
           description: Give the process more memory, or add replicas.
       - alert: DroverGatewayHeadHeld
-        expr: drover_gateway_condition{code="gateway/head-held"} == 1
+        expr: drover_gateway_condition{code="gateway/head-stalled"} == 1
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the served head stands still though a later one is there"
-          description: "Compare the releases and options of the replicas: the log of the gateway has the reason."
+          summary: "{{ $labels.instance }}: the served head is stalled although a newer head exists"
+          description: "Compare the releases and options of the replicas; see the gateway log for the reason."
       - alert: DroverGatewayFeedMissing
         expr: drover_gateway_condition{code="gateway/feed-missing"} == 1
         for: 15s
@@ -195,7 +195,7 @@ groups:
           summary: "{{ $labels.instance }}: the linked replicas do not have the head that the gateways serve"
           description: Give all gateways the same replicas. If that feed is gone for good, run drover switch --force.
       - alert: DroverGatewayNoGrant
-        expr: drover_gateway_condition{code="gateway/no-grant"} == 1
+        expr: drover_gateway_condition{code="gateway/no-lease"} == 1
         for: 15s
         labels:
           severity: critical
@@ -203,7 +203,7 @@ groups:
           summary: "{{ $labels.instance }}: the gateway gets no read grant, so it cannot share the head of the others"
           description: Check the quorum of the control store, and that each gateway reaches the --group-listen of the others.
       - alert: DroverMaintenanceLong
-        expr: drover_master_condition{code="maintenance/long"} == 1
+        expr: drover_master_condition{code="maintenance/overdue"} == 1
         for: 5m
         labels:
           severity: warning
@@ -211,13 +211,13 @@ groups:
           summary: "{{ $labels.instance }}: maintenance of an execution client goes on for longer than was said"
           description: Drover maintain --status shows whose it is.
       - alert: DroverMasterClientAway
-        expr: drover_master_condition{code="master/client-away"} == 1
+        expr: drover_master_condition{code="master/client-unreachable"} == 1
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: the execution client does not answer"
-          description: Look at the execution client, and at --client.
+          description: Check the execution client and the --client address.
       - alert: DroverMasterClientBehind
         expr: drover_master_condition{code="master/client-behind"} == 1
         for: 5m

@@ -6,7 +6,7 @@ import { dieOf, endSoon, endWithReader } from './shared/end.ts'
 import { Logged } from './shared/service.ts'
 
 function exitCodeOf({ code }: Fault): number {
-  return code.startsWith('options/') ? 2 : code === 'maintain/refused' ? 75 : 1
+  return code.startsWith('options/') ? 2 : code === 'maintain/rejected' ? 75 : 1
 }
 
 /** Ends this process if its parent (bin/drover.mjs) is killed. Services have their own graceful shutdown. */

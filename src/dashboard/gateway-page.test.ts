@@ -36,7 +36,7 @@ test('statusFromGateway computes a verdict from the gateway report alone', () =>
   assert.equal(title(page({ replicas: [replica('r1'), away] })), 'Replica r2 is down')
   assert.equal(title(page({ masters: [master('m1', { client: 'unlinked' })] })), 'Master is down')
   assert.equal(title(page({ masters: [master('m1', { client: 'away' })] })), 'Execution client is down')
-  const refusing = master('m1', { conditions: ['master/block-refused'] })
+  const refusing = master('m1', { conditions: ['master/block-rejected'] })
   assert.equal(title(page({ masters: [refusing] })), 'Master stalled')
   assert.match(title(page({ masters: [refusing, master('m2')] })), /^m1: a block .* is refused$/)
   const stalled = replica('r1', { conditions: ['chain/stalled'] })

@@ -102,12 +102,12 @@ const SENTENCES: readonly (readonly [string, Judged, string])[] = [
   ],
   [
     'a feed that no master can reach',
-    cluster({ m1: has('feed/away'), m2: gone() }),
+    cluster({ m1: has('feed/unreachable'), m2: gone() }),
     'bad: Feed stalled. Reads are served at block 5,166, which is falling behind. A running master still accepts transactions. → Check the feed host or the brokers: they may be down or out of disk space.',
   ],
   [
     'a full disk',
-    cluster({ r2: has('store/disk-low', 'feed/short') }),
+    cluster({ r2: has('store/disk-low', 'feed/low-retention') }),
     'watch: r2: the disk is full. Block writes are paused. No request failed in the last minute. → Free disk space; writing resumes automatically.',
   ],
   [
@@ -117,12 +117,12 @@ const SENTENCES: readonly (readonly [string, Judged, string])[] = [
   ],
   [
     'one of two execution clients being down',
-    cluster({ m2: has('master/client-away') }),
+    cluster({ m2: has('master/client-unreachable') }),
     'watch: m2: the execution client is unreachable. No request failed in the last minute. → Check the execution client and the --client address.',
   ],
   [
     'a stalled served head',
-    cluster({ gateway: has('gateway/head-held') }),
+    cluster({ gateway: has('gateway/head-stalled') }),
     'bad: gateway: the served head is stalled although a newer head exists. Reads are served at block 5,166, which may fall behind. → Compare the releases and options of the replicas; see the gateway log for the reason.',
   ],
   [

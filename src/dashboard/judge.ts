@@ -52,22 +52,22 @@ export function judge(judged: Judged): Verdict {
 }
 
 const RULES = {
-  gatewayGone: ({ gateway }) => (gateway?.state === 'down' ? [gateway] : undefined),
+  gatewayDown: ({ gateway }) => (gateway?.state === 'down' ? [gateway] : undefined),
   noBlockYet: ({ served, gateway, replicas }) =>
     served === null && !replicas.every(isGone) ? [gateway] : undefined,
   noReplica: ({ answering, replicas }) => (answering.length === 0 ? replicas : undefined),
   mastersDiffer: ({ members }) =>
     present(members.filter(({ conditions }) => conditions.includes('feed/disputed'))),
   clientDown: ({ client }) => (client?.state === 'down' ? [client] : undefined),
-  chainStill: ({ client }) => (client?.state === 'stalled' ? [client] : undefined),
-  feedStill: ({ masters, replicas }) =>
+  chainStalled: ({ client }) => (client?.state === 'stalled' ? [client] : undefined),
+  feedStalled: ({ masters, replicas }) =>
     [masters, replicas].map(present).find((role) => role?.every(hearsNoFeed)),
   noMaster: ({ masters }) => (masters.every(isGone) ? some(masters) : undefined),
   allImpaired: ({ masters, replicas, gateway }) =>
     [masters, replicas, gateway === undefined ? [] : [gateway]]
       .map(present)
       .find((role) => role?.every((member) => worstOf(member)?.level === 'error')),
-  mastersRefuse: ({ masters }) =>
+  mastersStalled: ({ masters }) =>
     masters.some(({ state }) => state === 'stalled') &&
     masters.every(({ state }) => state === 'down' || state === 'stalled')
       ? masters
@@ -80,9 +80,9 @@ const RULES = {
       there?.find((member) => worstOf(member)?.level === 'error') ?? there?.find((member) => worstOf(member))
     return worst && there?.filter((member) => worstOf(member) === worstOf(worst))
   },
-  replicaGone: ({ replicas }) => some(replicas.filter(isGone)),
+  replicaDown: ({ replicas }) => some(replicas.filter(isGone)),
   replicaCatchesUp: ({ replicas }) => some(replicas.filter(({ state }) => state === 'catching up')),
-  oneMasterGone: ({ masters }) => some(masters.filter(isGone)),
+  oneMasterDown: ({ masters }) => some(masters.filter(isGone)),
 } as const satisfies Readonly<Record<Trouble, Rule>>
 
 function isGone({ state }: Standing): boolean {
@@ -95,11 +95,11 @@ function present(members: readonly Standing[]): readonly Standing[] | undefined 
 }
 
 function hearsNoFeed({ conditions }: Standing): boolean {
-  return conditions.includes('feed/away') || conditions.includes('feed/silent')
+  return conditions.includes('feed/unreachable') || conditions.includes('feed/silent')
 }
 
 /** Problems that are detected from conditions, so member states do not show when they started. */
-const BY_CONDITION: readonly Trouble[] = ['mastersDiffer', 'feedStill', 'allImpaired', 'impaired']
+const BY_CONDITION: readonly Trouble[] = ['mastersDiffer', 'feedStalled', 'allImpaired', 'impaired']
 
 /** Conditions that a dedicated problem describes better. */
 const TOLD = ['replica/catching-up', 'replica/behind', 'chain/stalled']

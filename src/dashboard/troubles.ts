@@ -43,7 +43,7 @@ export interface Figures {
 export type Words = Omit<Verdict, 'since'>
 
 export const TROUBLES = {
-  gatewayGone: ({ isDev }) => ({
+  gatewayDown: ({ isDev }) => ({
     level: 'bad',
     title: 'Gateway is down',
     effect: 'Requests to it fail. The replicas still serve at their own addresses.',
@@ -73,13 +73,13 @@ export const TROUBLES = {
     effect: `Reads are served at ${head}. No new blocks arrive. ${refused}`,
     advice: 'Restart the execution client. The masters resume automatically.',
   }),
-  chainStill: ({ head }) => ({
+  chainStalled: ({ head }) => ({
     level: 'bad',
     title: 'Chain stalled',
     effect: `Reads are served at ${head}. Drover is working, but the execution client has no newer block.`,
     advice: 'Check the execution client and its consensus client.',
   }),
-  feedStill: ({ head, fading }) => ({
+  feedStalled: ({ head, fading }) => ({
     level: 'bad',
     title: 'Feed stalled',
     effect: sentences(
@@ -100,7 +100,7 @@ export const TROUBLES = {
     effect: sentences(sentence(more), `Reads are served at ${head}, which may fall behind.`),
     advice: sentence(remedy),
   }),
-  mastersRefuse: ({ isOne, head, fading }) => ({
+  mastersStalled: ({ isOne, head, fading }) => ({
     level: 'bad',
     title: isOne ? 'Master stalled' : 'Masters stalled',
     effect: sentences(
@@ -121,7 +121,7 @@ export const TROUBLES = {
     effect: sentences(sentence(more), unharmed),
     advice: sentence(remedy),
   }),
-  replicaGone: ({ who, isOne, unharmed, answering, isDev }) => {
+  replicaDown: ({ who, isOne, unharmed, answering, isDev }) => {
     const goesOn = isOne ? 'Restart it: it' : 'Restart them: each'
     return {
       level: 'watch',
@@ -138,7 +138,7 @@ export const TROUBLES = {
     effect: sentences(unharmed, answering),
     advice: left === null ? 'Wait. If the lag grows, the disk or the CPU is too slow.' : null,
   }),
-  oneMasterGone: ({ who, isOne, unharmed, isDev }) => ({
+  oneMasterDown: ({ who, isOne, unharmed, isDev }) => ({
     level: 'watch',
     title: isOne ? `Master ${who} is down` : `Masters ${who} are down`,
     effect: sentences(unharmed, 'Another master is publishing new blocks.'),

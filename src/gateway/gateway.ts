@@ -287,7 +287,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
         times,
         holders: head.holders(),
         unlisted: parts.unlisted?.(),
-        conditions: [...(isShort() ? ['memory/short'] : []), ...conditions.all()],
+        conditions: [...(isShort() ? ['memory/low'] : []), ...conditions.all()],
         traffic: {
           requests: rate.total(),
           inFlight: admission.inFlight(),

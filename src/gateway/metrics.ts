@@ -22,8 +22,8 @@ export const FAILED_ATTEMPT_LABELS = {
 
 /** The conditions that a gateway can be in. */
 export const GATEWAY_CONDITIONS = [
-  'gateway/head-held',
-  'gateway/no-grant',
+  'gateway/head-stalled',
+  'gateway/no-lease',
   'gateway/feed-missing',
   'client/state-changed',
 ] as const satisfies readonly ConditionCode[]

@@ -66,7 +66,7 @@ export type LinkParts = { readonly random: Random } & RequestParts & LinkEvents
 /**
  * Performs the handshake for the `link` service on `connection` and returns the open link.
  *
- * @throws Fault handshake/*, wire/link, net/lost, net/timeout, and whatever `onOpen` throws
+ * @throws Fault handshake/*, link/malformed, net/lost, net/timeout, and whatever `onOpen` throws
  */
 export function openLink(
   connection: Connection,

@@ -66,7 +66,8 @@ async function rig(secret = 'sesame') {
 
 test('a link server with a secret rejects callers without that secret', async () => {
   const { link } = await rig()
-  for (const wrong of ['', 'sesam', 'sesame ']) await assert.rejects(link(wrong), { code: 'door/secret' })
+  for (const wrong of ['', 'sesam', 'sesame '])
+    await assert.rejects(link(wrong), { code: 'handshake/secret' })
   assert.equal((await link()).member.name, 'm')
 })
 

@@ -43,7 +43,7 @@ export interface Draining {
  * Starts a link server on `options.address`. It offers the `link` service, and the `state` service if
  * `deps.state` is set.
  *
- * @throws Fault door/open, net/port-in-use, net/refused
+ * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed
  */
 export async function openLinkPort(options: LinkPortOptions, parts: LinkPortParts): Promise<LinkPort> {
   const callers = new Set<LinkCaller>()

@@ -44,7 +44,7 @@ export const masterLimits = {
     value: 5_000,
     unit: 'ms',
     what: 'time that the head waits for the votes of other masters',
-    over: 'the master enters the condition `feed/unagreed`',
+    over: 'the master enters the condition `feed/unconfirmed`',
   },
   maintenanceKeepAliveMs: {
     value: 10_000, // drover maintain renews every second

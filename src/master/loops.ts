@@ -82,12 +82,12 @@ export async function followHeads(
       }
       session.settledHead = latest
       trouble.over()
-      session.conditions.set('master/block-refused', outcome === 'refused')
+      session.conditions.set('master/block-rejected', outcome === 'refused')
       setPhase(session, outcome === 'reached' ? 'serving' : 'syncing')
     } catch (thrown) {
       if (signal.aborted) return
       if (!isClientTrouble(thrown)) throw thrown
-      if (faultCode(thrown) !== 'master/client-garbled') {
+      if (faultCode(thrown) !== 'master/client-bad-response') {
         trouble.met({ reason: messageOf(thrown) })
         failed()
         continue
@@ -96,7 +96,7 @@ export async function followHeads(
       // wait for another head.
       log.error('cannot decode block from execution client', { reason: messageOf(thrown) })
       metrics.blocksRejected.add(1)
-      session.conditions.set('master/block-refused', true)
+      session.conditions.set('master/block-rejected', true)
       if (target !== undefined) session.settledHead = target
       setPhase(session, 'syncing')
     }

@@ -7,17 +7,17 @@ import type { Meter } from '#io/meter.ts'
 
 /** The conditions that a master can be in. `/ready` names the first of them. */
 export const MASTER_CONDITIONS = [
-  'master/client-away',
+  'master/client-unreachable',
   'master/client-behind',
-  'master/block-refused',
+  'master/block-rejected',
   'fork/stopped',
   'fork/ahead',
   'store/disk-low',
   'feed/disputed',
-  'feed/unagreed',
-  'feed/away',
+  'feed/unconfirmed',
+  'feed/unreachable',
   'feed/silent',
-  'maintenance/long',
+  'maintenance/overdue',
 ] as const satisfies readonly ConditionCode[]
 export type MasterConditions = Conditions<(typeof MASTER_CONDITIONS)[number]>
 

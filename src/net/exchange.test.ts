@@ -37,11 +37,11 @@ async function connected(answer: Exchange, secret = 'right') {
 
 test('a Fault in the server fails one request, and the next one is served', async () => {
   const { ask } = await connected(async (request) => {
-    if (request[0] === 0) throw new Fault('copy/not-now', 'later')
+    if (request[0] === 0) throw new Fault('state-sync/not-ready', 'later')
     return request.toReversed()
   })
   await assert.rejects(ask(Uint8Array.of(0)), {
-    code: 'door/refused-request',
+    code: 'net/request-rejected',
     message: `${address} rejected the request: later`,
   })
   assert.deepEqual(await ask(Uint8Array.of(1, 2)), Uint8Array.of(2, 1))
@@ -64,4 +64,4 @@ test('a request ends with its signal, and a caller that pipelines is disconnecte
 })
 
 test('openExchange requires the cluster secret', () =>
-  assert.rejects(connected(never, 'wrong'), { code: 'door/secret' }))
+  assert.rejects(connected(never, 'wrong'), { code: 'handshake/secret' }))

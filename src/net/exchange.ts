@@ -20,7 +20,7 @@ const REQUEST_BYTES_MAX = 16 << 20
 
 /**
  * Sends a request and returns its result, which the caller owns. One call at a time. A Fault in the server
- * reaches the caller as door/refused-request.
+ * reaches the caller as net/request-rejected.
  */
 export type Exchange = (request: Uint8Array) => Promise<Uint8Array>
 
@@ -28,7 +28,7 @@ export type Exchange = (request: Uint8Array) => Promise<Uint8Array>
  * Connects to a member and performs the handshake. The connection lasts until the signal is aborted or a
  * request times out.
  *
- * @throws Fault door/*, net/unreachable, net/timeout, net/lost. The returned function can throw these too.
+ * @throws Fault handshake/*, net/unreachable, net/timeout, net/lost. The returned function can throw these too.
  */
 export async function openExchange(
   { address, ...call }: Omit<Call, 'door' | 'versions'> & { readonly address: string },
@@ -59,7 +59,7 @@ export async function openExchange(
     const response = await waiting.promise.finally(() => timer.cancel())
     if (response[0] === RESULT) return response.subarray(1)
     throw new Fault(
-      'door/refused-request',
+      'net/request-rejected',
       `${address} rejected the request: ${goText(response.subarray(1))}`,
       { address },
     )

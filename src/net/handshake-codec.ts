@@ -74,7 +74,7 @@ function fieldsOf(message: HandshakeMessage): readonly Uint8Array[] {
 /**
  * Decodes one handshake message.
  *
- * @throws Fault door/protocol, door/version
+ * @throws Fault handshake/protocol, handshake/version
  */
 export function decodeHandshake(bytes: Uint8Array): HandshakeMessage {
   const fields = new Fields(bytes)
@@ -107,7 +107,7 @@ function helloFrom(fields: Fields): Hello {
   const theirs = fields.number()
   if (!isWithin(theirs, HANDSHAKE_VERSIONS))
     throw new Fault(
-      'door/version',
+      'handshake/version',
       `the caller uses handshake version ${theirs}, but the server supports ${rangeText(HANDSHAKE_VERSIONS)}: upgrade the older one`,
       { theirs, ours: HANDSHAKE_VERSIONS },
     )
@@ -151,9 +151,9 @@ function u16(value: number): Uint8Array {
   return Uint8Array.of(value >>> 8, value & 0xff)
 }
 
-export function malformed(): Fault<'door/protocol'> {
+export function malformed(): Fault<'handshake/protocol'> {
   return new Fault(
-    'door/protocol',
+    'handshake/protocol',
     'invalid handshake: the peer is not a Drover process of a compatible release. Check the address and both releases',
   )
 }
@@ -161,7 +161,7 @@ export function malformed(): Fault<'door/protocol'> {
 /**
  * Decodes text from an untrusted peer.
  *
- * @throws Fault door/protocol if the bytes are not UTF-8, or contain control characters that could manipulate
+ * @throws Fault handshake/protocol if the bytes are not UTF-8, or contain control characters that could manipulate
  *   a terminal that displays the log
  */
 export function textFrom(bytes: Uint8Array): string {

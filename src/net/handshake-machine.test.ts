@@ -72,27 +72,27 @@ test('the handshake exchanges identities and negotiates the newest common versio
 })
 
 for (const [why, ends, code, text] of [
-  ['another secret', { calling: { ...call, secret: 'a guess' } }, 'door/secret', /^wrong secret/],
+  ['another secret', { calling: { ...call, secret: 'a guess' } }, 'handshake/secret', /^wrong secret/],
   [
     'no secret',
     { calling: { ...call, secret: undefined } },
-    'door/secret',
+    'handshake/secret',
     /^no secret: the server requires one/,
   ],
   [
     'a secret for a server without one',
     { hosting: { ...house, doors: { feed: { versions: call.versions, secret: undefined } } } },
-    'door/secret',
+    'handshake/secret',
     /the server has none/,
   ],
   [
     'versions that the server does not support',
     { calling: { ...call, versions: { from: 5, to: 6 } } },
-    'door/version',
+    'handshake/version',
     /upgrade the older one, r1 supports 5–6, the feed host 2–4/,
   ],
-  ['another cluster', { calling: { ...call, cluster: 'flock' } }, 'door/cluster', /r1 belongs to flock/],
-  ['an unknown service', { calling: { ...call, door: 'trim' } }, 'door/absent', /--trim-secret/],
+  ['another cluster', { calling: { ...call, cluster: 'flock' } }, 'handshake/cluster', /r1 belongs to flock/],
+  ['an unknown service', { calling: { ...call, door: 'trim' } }, 'handshake/service', /--trim-secret/],
 ] as const)
   test(`the server rejects a caller with ${why}, with an actionable message`, () => {
     assert.throws(() => talk(ends), { code, message: text })
@@ -102,19 +102,19 @@ test('the handshake rejects a replayed session and a reflected proof', () => {
   const { said } = talk()
   const again = hostGreeting(house, nonce(3))
   again.take(said[0] as Uint8Array)
-  assert.throws(() => again.take(said[2] as Uint8Array), { code: 'door/secret' })
+  assert.throws(() => again.take(said[2] as Uint8Array), { code: 'handshake/secret' })
 
   // An impostor has no secret, so it reflects the caller's proof in its welcome.
   const caller = callerGreeting(call, nonce(1))
   const proof = caller.take(said[1] as Uint8Array).reply as Uint8Array
   const welcome = (said[3] as Uint8Array).slice()
   welcome.set(proof.subarray(3), 3)
-  assert.throws(() => caller.take(welcome), { code: 'door/secret' })
+  assert.throws(() => caller.take(welcome), { code: 'handshake/secret' })
 })
 
 test('the handshake rejects names with terminal control characters', () => {
   const name = '\u001b[2Jall is well'
-  assert.throws(() => talk({ calling: { ...call, name } }), { code: 'door/protocol' })
+  assert.throws(() => talk({ calling: { ...call, name } }), { code: 'handshake/protocol' })
 })
 
 test('the handshake fails if any byte of any message is altered', () => {

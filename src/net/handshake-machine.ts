@@ -84,7 +84,7 @@ export interface Greeting<Other> {
   /**
    * Consumes the peer's next message. `other` is set once the handshake is complete.
    *
-   * @throws Fault door/*
+   * @throws Fault handshake/*
    */
   take(bytes: Uint8Array): { readonly reply?: Uint8Array; readonly other?: Other }
 }
@@ -112,7 +112,7 @@ export function callerGreeting(call: Call, nonce: Uint8Array): Greeting<Host> {
       if (message.kind !== 'welcome' || version === undefined) throw malformed()
       if (!isSameProof(message.mac, proofOf('host', secret, [...transcript, vouchedFor(message)])))
         throw new Fault(
-          'door/secret',
+          'handshake/secret',
           'the server does not know the secret of this cluster: check the address, and set the same --secret on both ends',
         )
       return { other: { name: message.name, cluster: known(message.cluster), version, about: message.about } }
@@ -167,7 +167,7 @@ function termsFor({ door }: Hello, house: House): DoorTerms {
   const toTrim =
     door === 'trim' ? '. To let operators trim a feed, start the feed host with --trim-secret' : ''
   throw new Fault(
-    'door/absent',
+    'handshake/service',
     `${house.name} has no service "${door}", only ${there}: check the address${toTrim}`,
     { door },
   )
@@ -177,7 +177,7 @@ function newestCommon({ door, name, versions }: Hello, ours: Versions, ourName: 
   const version = Math.min(versions.to, ours.to)
   if (version >= versions.from && version >= ours.from) return version
   throw new Fault(
-    'door/version',
+    'handshake/version',
     `no common version of the service "${door}": upgrade the older one, ${name} supports ${rangeText(versions)}, ${ourName} ${rangeText(ours)}`,
     { theirs: versions, ours },
   )
@@ -192,7 +192,7 @@ function checkProof(mac: Uint8Array, transcript: readonly Uint8Array[], secret: 
       ? 'the caller has a secret, but the server has none. Set the same secret on both ends'
       : 'wrong secret: set the same secret on both ends'
   throw new Fault(
-    'door/secret',
+    'handshake/secret',
     `${why} (--secret, DROVER_SECRET or --secret-file; --trim-secret for trimming)`,
   )
 }
@@ -200,7 +200,7 @@ function checkProof(mac: Uint8Array, transcript: readonly Uint8Array[], secret: 
 function checkCluster({ name, cluster }: Hello, house: House): void {
   if (cluster === '' || house.cluster === undefined || cluster === house.cluster) return
   throw new Fault(
-    'door/cluster',
+    'handshake/cluster',
     `another cluster: ${name} belongs to ${cluster}, ${house.name} to ${house.cluster}. Check the address`,
     { theirs: cluster, ours: house.cluster },
   )
@@ -210,5 +210,5 @@ function checkCluster({ name, cluster }: Hello, house: House): void {
 const CODE = /^(handshake\/[a-z]+|net\/timeout)$/
 
 function refusalFrom({ code, message }: HandshakeMessage & { kind: 'refused' }): Fault {
-  return new Fault(CODE.test(code) ? code : 'door/protocol', `rejected by peer: ${message}`)
+  return new Fault(CODE.test(code) ? code : 'handshake/protocol', `rejected by peer: ${message}`)
 }

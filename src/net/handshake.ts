@@ -31,7 +31,7 @@ export interface GreetParts {
 /**
  * Runs the caller's side of the handshake, and resolves to the result of `take`.
  *
- * @throws Fault door/*, net/timeout, net/lost
+ * @throws Fault handshake/*, net/timeout, net/lost
  */
 export function greetHost<T>(
   connection: Connection,
@@ -44,7 +44,7 @@ export function greetHost<T>(
 /**
  * Runs the server's side of the handshake, and resolves to the result of `take`.
  *
- * @throws Fault door/*, net/timeout, net/lost
+ * @throws Fault handshake/*, net/timeout, net/lost
  */
 export function greetCaller<T>(
   connection: Connection,
@@ -102,7 +102,7 @@ function greet<Other, T>(
 }
 
 function lostWhileGreeting(peer: string, cause: unknown): Fault {
-  if (cause instanceof Fault && cause.code === 'door/tls') return cause
+  if (cause instanceof Fault && cause.code === 'handshake/tls') return cause
   const why = cause === undefined ? 'it was closed' : messageOf(cause)
   const message = `the connection to ${peer} was lost during the handshake: ${why}. If this persists, check the address and both releases`
   return new Fault('net/lost', message, { peer }, { cause })

@@ -39,7 +39,10 @@ test('listenForServices requires a secret on a non-local address', async () => {
   const { parts } = await rig()
   const listen = (address: string) =>
     listenAtDoor(address, houseWith(undefined), { ...parts, take: () => {} })
-  await assert.rejects(listen('0.0.0.0:8650'), { code: 'door/open', message: /--secret-file/ })
+  await assert.rejects(listen('0.0.0.0:8650'), {
+    code: 'handshake/secret-required',
+    message: /--secret-file/,
+  })
   await listen('127.0.0.1:8650')
   await listen('unix:/run/feed')
 })

@@ -25,7 +25,7 @@ export interface DoorParts extends GreetParts {
  * Listens on `address`, authenticates each connection for one of the server's services, and passes it to
  * `deps.take`.
  *
- * @throws Fault door/open, net/port-in-use, net/refused
+ * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed
  */
 export async function listenAtDoor(address: string, house: House, parts: DoorParts): Promise<Listener> {
   for (const terms of Object.values(house.doors)) refuseOpen(address, terms?.secret)
@@ -74,14 +74,14 @@ function createRefusalLog({ clock, logger }: DoorParts): (peer: string, cause: u
 /**
  * Checks that a secret is configured if other machines can reach `address`.
  *
- * @throws Fault door/open
+ * @throws Fault handshake/secret-required
  */
 export function refuseOpen(address: string, secret: string | undefined): void {
   // The transport rejects an address of any other form with its own error.
   const hasPort = /:\d+$/.test(address)
   if (secret !== undefined || !hasPort || isLocal(address)) return
   throw new Fault(
-    'door/open',
+    'handshake/secret-required',
     `${address} would be open to every process that reaches it: set one secret on all processes of the cluster (--secret-file or DROVER_SECRET), or listen on 127.0.0.1`,
     { address },
   )

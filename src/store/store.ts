@@ -99,7 +99,7 @@ export interface StoreWriter {
   /**
    * Undoes the head block, makes its parent the head, and returns the block's original frame.
    *
-   * @throws Fault replica/too-deep if the parent is outside the state history window
+   * @throws Fault replica/reorg-too-deep if the parent is outside the state history window
    */
   undo(): Frame
   /**

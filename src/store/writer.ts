@@ -170,7 +170,7 @@ export function wideningOf(status: Status): Widening {
 
 function tooDeep(head: BlockRef, historyFrom: number): Fault {
   return new Fault(
-    'replica/too-deep',
+    'replica/reorg-too-deep',
     `cannot undo block ${describeBlock(head)}: state history is kept only above block ${historyFrom}. Remove the store to resync, or keep more state history`,
     { number: head.number, hash: head.hash, historyFrom },
   )

@@ -3,10 +3,10 @@ import test from 'node:test'
 import { whyAway } from './condition-table.ts'
 
 test('notReadyReason lists the blocking conditions first, then those that may be their cause', () => {
-  const text = whyAway(['feed/away', 'replica/catching-up', 'replica/catching-up']) ?? ''
-  assert.deepEqual(text.match(/\([a-z/-]+\)/g), ['(replica/catching-up)', '(feed/away)'])
+  const text = whyAway(['feed/unreachable', 'replica/catching-up', 'replica/catching-up']) ?? ''
+  assert.deepEqual(text.match(/\([a-z/-]+\)/g), ['(replica/catching-up)', '(feed/unreachable)'])
 })
 
 test('notReadyReason is undefined under a non-blocking condition', () => {
-  assert.equal(whyAway(['feed/away']), undefined)
+  assert.equal(whyAway(['feed/unreachable']), undefined)
 })

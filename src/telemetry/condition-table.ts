@@ -46,14 +46,14 @@ export const CONDITIONS = {
     ready: 'unready',
     level: 'error',
   },
-  'copy/stalled': {
+  'state-sync/stalled': {
     says: 'state sync is stalled: the execution client serves the missing state',
     over: 'state sync has resumed',
     remedy: "see the replica's log for the reason; it retries automatically",
     ready: 'ready',
     level: 'warn',
   },
-  'feed/away': {
+  'feed/unreachable': {
     says: 'the feed is unreachable or rejects the connection: retrying',
     over: 'the feed is reachable again',
     remedy: 'see the log for the reason; check the feed host or the brokers, and the network',
@@ -74,7 +74,7 @@ export const CONDITIONS = {
     ready: 'unready',
     level: 'error',
   },
-  'feed/short': {
+  'feed/low-retention': {
     says: 'feed retention is low: this replica could not catch up after more than a short downtime',
     over: 'feed retention is sufficient again',
     remedy: 'avoid stopping this replica for long, and increase the retention of the feed',
@@ -89,7 +89,7 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'error',
   },
-  'feed/unagreed': {
+  'feed/unconfirmed': {
     says: 'too few masters confirm new blocks: the head waits for as many execution clients as --master-quorum requires',
     over: 'new blocks no longer wait for other masters',
     remedy:
@@ -97,14 +97,14 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'error',
   },
-  'memory/short': {
+  'memory/low': {
     says: 'memory is low: rejecting new requests',
     over: 'memory has recovered',
     remedy: 'give the process more memory, or add replicas',
     ready: 'ready',
     level: 'error',
   },
-  'gateway/head-held': {
+  'gateway/head-stalled': {
     says: 'the served head is stalled although a newer head exists',
     over: 'the served head is advancing again',
     remedy: 'compare the releases and options of the replicas; see the gateway log for the reason',
@@ -119,7 +119,7 @@ export const CONDITIONS = {
     ready: 'unready',
     level: 'error',
   },
-  'gateway/no-grant': {
+  'gateway/no-lease': {
     says: 'the gateway cannot obtain a read lease, so it cannot serve the head of its group',
     over: 'the gateway obtains read leases again',
     remedy:
@@ -127,7 +127,7 @@ export const CONDITIONS = {
     ready: 'unready',
     level: 'error',
   },
-  'maintenance/long': {
+  'maintenance/overdue': {
     says: 'maintenance of an execution client is taking longer than announced',
     over: 'no maintenance is overdue any more',
     remedy: 'drover maintain --status shows which execution client is affected',
@@ -141,7 +141,7 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
-  'master/client-away': {
+  'master/client-unreachable': {
     says: 'the execution client is unreachable',
     over: 'the execution client is reachable again',
     remedy: 'check the execution client and the --client address',
@@ -155,7 +155,7 @@ export const CONDITIONS = {
     ready: 'unready',
     level: 'warn',
   },
-  'master/block-refused': {
+  'master/block-rejected': {
     says: 'a block from the execution client was rejected: this master publishes no later blocks',
     over: 'blocks from the execution client are accepted again',
     remedy:

@@ -205,7 +205,7 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
     case 'invalid':
       return { kind, reason }
     default:
-      throw new Fault('core/failed', `EVM run ended without an outcome: ${kind} ${reason}`)
+      throw new Fault('wasm/failed', `EVM run ended without an outcome: ${kind} ${reason}`)
   }
 }
 

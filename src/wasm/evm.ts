@@ -149,7 +149,7 @@ export function createEvm(): Evm {
   const trapped = (cause: unknown): Fault => {
     const said = instance?.panicText || messageOf(cause)
     instance = undefined
-    return new Fault('core/trap', `EVM WebAssembly module trapped: ${said}`, {}, { cause })
+    return new Fault('wasm/trap', `EVM WebAssembly module trapped: ${said}`, {}, { cause })
   }
   /** Calls into the instance, converting a trap to Fault wasm/trap. */
   const enter = <T>(run: (core: CoreInstance) => T): T => {

@@ -38,7 +38,7 @@ export const fire: Fire = {
   missing: groupsMissing,
   async run({ quick, flags, say }) {
     const { blocks } = parseFlags({ quick, flags })
-    const dir = mkdtempSync(join(tmpdir(), 'drover-fire-'))
+    const dir = mkdtempSync(join(tmpdir(), 'drover-chaos-'))
     const violations: string[] = []
     const counts: Record<string, number> = { blocks }
     const genesisFile = join(dir, 'genesis.json')

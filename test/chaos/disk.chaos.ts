@@ -162,7 +162,7 @@ const scenes: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     const file = join(rig.dir, 'clock')
     writeFileSync(file, '0')
     const all = [feed, master, gateway.process, ...replicas.map(({ process }) => process)]
-    process.env['FIRE_CLOCK_FILE'] = file
+    process.env['CHAOS_CLOCK_FILE'] = file
     process.env['NODE_OPTIONS'] = `--import=${join(import.meta.dirname, 'jumping-clock.ts')}`
     try {
       for (const one of all) {
@@ -182,7 +182,7 @@ const scenes: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       const ended = all.find((one) => !one.isRunning)
       if (ended !== undefined) throw new Error(`drover ${ended.args[0]} exited: ${ended.log.slice(-300)}`)
     } finally {
-      delete process.env['FIRE_CLOCK_FILE']
+      delete process.env['CHAOS_CLOCK_FILE']
       delete process.env['NODE_OPTIONS']
       for (const one of all) {
         await one.stop()

@@ -4,7 +4,7 @@
  */
 import { readFileSync } from 'node:fs'
 
-const file = process.env['FIRE_CLOCK_FILE']
+const file = process.env['CHAOS_CLOCK_FILE']
 const LOOK_EVERY_MS = 50
 
 if (file !== undefined) {

@@ -27,7 +27,7 @@ export function groupsMissing(): string | undefined {
 
 export function openMemoryGroup(name: string, bytes: number): MemoryGroup {
   const second = existsSync(join(V2, 'cgroup.controllers'))
-  const dir = join(second ? V2 : V1, `drover-fire-${process.pid}-${name}`)
+  const dir = join(second ? V2 : V1, `drover-chaos-${process.pid}-${name}`)
   if (second && !readFileSync(join(V2, 'cgroup.subtree_control'), 'utf8').includes('memory'))
     writeFileSync(join(V2, 'cgroup.subtree_control'), '+memory')
   mkdirSync(dir)

@@ -50,7 +50,7 @@ export async function openRig(options: {
   /** Called after all processes have exited. */
   readonly unmount?: () => void
 }): Promise<Rig> {
-  const dir = mkdtempSync(join(tmpdir(), 'drover-fire-'))
+  const dir = mkdtempSync(join(tmpdir(), 'drover-chaos-'))
   const genesisFile = join(dir, 'genesis.json')
   const genesis = devGenesis(1_700_000_000) as { alloc: Record<string, unknown> }
   options.genesis?.(genesis)

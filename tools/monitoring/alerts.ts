@@ -43,10 +43,10 @@ const condition = (role: Role, ...codes: readonly ConditionCode[]): string =>
 const clientHead = byCluster('max', 'drover_master_client_head_block')
 const mastersHead = byCluster('max', 'drover_master_head_block')
 const published = byCluster('sum', 'increase(drover_master_frames_published_total[1m])')
-const noClient = `${byCluster('min', condition('master', 'master/client-away'))} == 1`
+const noClient = `${byCluster('min', condition('master', 'master/client-unreachable'))} == 1`
 
 const RULES = {
-  gatewayGone: {
+  gatewayDown: {
     name: 'DroverGatewayDown',
     expression: `${up('gateway')} == 0`,
     for: '30s',
@@ -71,14 +71,14 @@ const RULES = {
     expression: noClient,
     for: '30s',
   },
-  chainStill: {
+  chainStalled: {
     name: 'DroverChainStalled',
     expression: `${byCluster('max', condition('replica', 'chain/stalled'))} == 1 unless on (cluster) ${noClient}`,
     for: '15s',
   },
-  feedStill: {
+  feedStalled: {
     name: 'DroverFeedStalled',
-    expression: `${up('feedHost')} == 0 or ${byCluster('min', condition('master', 'feed/away'))} == 1`,
+    expression: `${up('feedHost')} == 0 or ${byCluster('min', condition('master', 'feed/unreachable'))} == 1`,
     for: '30s',
   },
   noMaster: {
@@ -86,9 +86,9 @@ const RULES = {
     expression: `${byCluster('max', up('master'))} == 0`,
     for: '30s',
   },
-  mastersRefuse: {
+  mastersStalled: {
     name: 'DroverMastersStalled',
-    expression: `${clientHead} > ${mastersHead} and on (cluster) ${published} == 0 and on (cluster) ${byCluster('max', condition('master', 'feed/away'))} == 0`,
+    expression: `${clientHead} > ${mastersHead} and on (cluster) ${published} == 0 and on (cluster) ${byCluster('max', condition('master', 'feed/unreachable'))} == 0`,
     for: '1m',
   },
   mastersCatchUp: {
@@ -96,7 +96,7 @@ const RULES = {
     expression: `${clientHead} - ${mastersHead} > 3 and on (cluster) ${published} > 0`,
     for: '1m',
   },
-  replicaGone: {
+  replicaDown: {
     name: 'DroverReplicaDown',
     expression: `${up('replica')} == 0`,
     for: '30s',
@@ -106,7 +106,7 @@ const RULES = {
     expression: `max by (cluster, instance) (${condition('replica', 'replica/catching-up', 'replica/behind')}) == 1`,
     for: '2m',
   },
-  oneMasterGone: {
+  oneMasterDown: {
     name: 'DroverMasterDown',
     expression: `${up('master')} == 0 and on (cluster) ${byCluster('max', up('master'))} == 1`,
     for: '30s',
@@ -118,7 +118,7 @@ const COVERED: readonly ConditionCode[] = [
   'replica/catching-up',
   'replica/behind',
   'chain/stalled',
-  'master/block-refused',
+  'master/block-rejected',
   'feed/disputed',
 ]
 const CONDITION_FOR = { error: '15s', warn: '5m', info: '15m' } as const
@@ -149,7 +149,7 @@ function queryOf(expression: string): string {
 export function alerts(figures: Partial<Figures> = {}): readonly Alert[] {
   const all = { ...TEMPLATES, ...figures }
   const troubles = Object.entries(RULES).map(([trouble, rule]): Alert => {
-    const isOne = trouble !== 'noMaster' && trouble !== 'mastersRefuse'
+    const isOne = trouble !== 'noMaster' && trouble !== 'mastersStalled'
     const { level, title, effect, advice } = TROUBLES[trouble as Trouble]({ ...all, isOne })
     return { ...rule, level, title, text: [effect, advice ?? ''].join(' ').trim() }
   })
@@ -164,7 +164,7 @@ function conditionAlerts(who: string): readonly Alert[] {
     return {
       name: alertName(code),
       // Every process reports memory shortage in a separate gauge, not in its role's condition gauge.
-      expression: code === 'memory/short' ? 'drover_memory_pressure == 1' : expressions.join(' or '),
+      expression: code === 'memory/low' ? 'drover_memory_pressure == 1' : expressions.join(' or '),
       for: CONDITION_FOR[level],
       level: level === 'error' ? 'bad' : 'watch',
       title: `${who}: ${says}`,

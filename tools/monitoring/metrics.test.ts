@@ -18,7 +18,7 @@ test('unknownNames reports undeclared metrics, labels and label values', () => {
     ['drover_gateway_head_block{outcome="x"}', 'drover_gateway_head_block has no label outcome'],
     ['drover_gateway_requests_total{outcome="lost"}', 'drover_gateway_requests_total has no outcome "lost"'],
     [
-      'drover_master_condition{code=~"feed/away|replica/behind"}',
+      'drover_master_condition{code=~"feed/unreachable|replica/behind"}',
       'drover_master_condition has no code "replica/behind"',
     ],
   ]

@@ -11,7 +11,7 @@ import type { OverlayOptions } from '#gossip/options.ts'
 import type { ControlSettings } from './open.ts'
 import { frontIn, wrong } from './options.ts'
 
-/** Undefined for a gateway that is alone. @throws Fault options/*, door/open */
+/** Undefined for a gateway that is alone. @throws Fault options/*, handshake/secret-required */
 export async function sharingFor(
   values: OptionValues<typeof frontOptions> & OverlayOptions & Partial<ControlSettings>,
   { log, scope, secret }: Home,

@@ -37,7 +37,7 @@ export const getCommand = clientCommand({
   async run(control, [key = ''], { isPrefix, json, read }) {
     if (isPrefix) return sayJson((await control.list(key, readIn(read))).items)
     const item = await control.get(key, readIn(read))
-    if (item === undefined) throw new Fault('control/absent', `there is no key "${key}"`)
+    if (item === undefined) throw new Fault('control/not-found', `there is no key "${key}"`)
     say([json ? JSON.stringify(item) : item.value])
   },
 })

@@ -51,7 +51,7 @@ export function prepareMember(values: Values): {
   const token = tokenIn(values, secret)
   const start = async () => {
     const disk = createDisk(dataPath)
-    scope.defer(lockFolder(dataPath, { code: 'control/held', what: 'control store' }))
+    scope.defer(lockFolder(dataPath, { code: 'control/locked', what: 'control store' }))
     const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
     const { isShort: isShortOfMemory } = startMemoryGuard({ ...home, memory }, scope)
     const running = await startControlMember(

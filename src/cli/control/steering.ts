@@ -40,7 +40,7 @@ export const addCommand = clientCommand({
   async run(control, [word = ''], { isLearner, replaced }) {
     const seats: SeatWish[] = [{ ...memberIn(word), as: isLearner ? 'learner' : 'voter' }]
     if (replaced !== undefined) seats.push({ id: replaced, as: 'removed' })
-    say(linesOf(await own(control).steer({ kind: 'seat', seats })))
+    say(linesOf(await own(control).steer({ kind: 'changeMembers', seats })))
   },
 })
 
@@ -50,7 +50,11 @@ export const removeCommand = clientCommand({
   examples: ['drover control remove 2'],
   forms: ['ID'],
   run: async (control, [id]) =>
-    say(linesOf(await own(control).steer({ kind: 'seat', seats: [{ id: numberIn(id), as: 'removed' }] }))),
+    say(
+      linesOf(
+        await own(control).steer({ kind: 'changeMembers', seats: [{ id: numberIn(id), as: 'removed' }] }),
+      ),
+    ),
 })
 
 export const moveLeaderCommand = clientCommand({

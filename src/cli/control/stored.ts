@@ -37,7 +37,7 @@ export function sharedOptions({ options }: Role): OptionSpec[] {
 /**
  * @param withoutCopy a first start waits for the store, or a master could begin a feed with the wrong
  * settings
- * @throws Fault options/control, door/*, control/*
+ * @throws Fault options/control, handshake/*, control/*
  */
 export async function readConfig(
   settings: ControlSettings,

@@ -48,7 +48,7 @@ export interface Access {
   readonly token: string | undefined
 }
 
-/** @throws Fault dashboard/open, options/tls, options/secret */
+/** @throws Fault dashboard/exposed, options/tls, options/secret */
 export function accessIn(
   values: OptionValues<typeof accessOptions> & { readonly host: string; readonly port: number },
 ): Access {
@@ -57,7 +57,7 @@ export function accessIn(
   const hasTls = dashboardCertPath !== undefined || dashboardKeyPath !== undefined
   if (!isLocal(`${host}:${port}`) && (!hasTls || token === undefined))
     throw new Fault(
-      'dashboard/open',
+      'dashboard/exposed',
       `the page would be open to every machine that reaches ${host}: add --dashboard-cert, --dashboard-key and --dashboard-token-file, or leave --host out and put a proxy with a login before http://127.0.0.1:${port}`,
       { host },
     )

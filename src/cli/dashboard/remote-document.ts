@@ -9,7 +9,7 @@ const PAUSE_MS = 1_000
 const SILENT_MS = 3_000
 const EVENT = /^data: (.*)\n\n/
 
-/** @throws Fault dashboard/away */
+/** @throws Fault dashboard/unreachable */
 export async function readDocument(url: string, token?: string): Promise<ClusterStatus> {
   try {
     const response = await fetch(new URL('/status.json', url), {
@@ -20,7 +20,7 @@ export async function readDocument(url: string, token?: string): Promise<Cluster
     return (await response.json()) as ClusterStatus
   } catch (cause) {
     throw new Fault(
-      'dashboard/away',
+      'dashboard/unreachable',
       `no dashboard answers at ${url}: ${messageOf(cause)}. Without --dashboard the gateway is asked`,
       {},
       { cause },

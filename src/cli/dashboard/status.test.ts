@@ -52,22 +52,19 @@ test('the status of replicas tells what is wrong with them in the words of /read
     head: { number: 7, hash: '0xab', position: 9, ageSeconds: 21 },
     heads: [{ number: 7, hash: '0xab', ageMs: 21_000 }],
     replicas: [
-      line({ feedSilentSeconds: 20, conditions: ['feed/away'] }),
+      line({ feedSilentSeconds: 20, conditions: ['feed/unreachable'] }),
       line({ id: 'r2', conditions: ['store/disk-low'], lag: 17 }),
       line({ id: '127.0.0.1:24151', phase: 'away', head: null, lag: null, routable: false }),
       line({ id: 'r4', conditions: ['of/another-release'] }),
     ],
   }
   const text = renderStatus(status)
-  assert.match(
-    text,
-    /^r2: the disk is full\. No block is written until there is room\. No request failed .*\n\ncluster /,
-  )
+  assert.match(text, /^r2: the disk is full\. Block writes are paused\. No request failed .*\n\ncluster /)
   assert.match(text, /^head +7 0xab, for 21 s$/m)
   assert.match(text, /^r1 +ready +7 +0 +20 s ago /m)
   assert.match(text, /^r2 +not ready +7 +17 +0 s ago /m)
   assert.match(text, /^127\.0\.0\.1:24151 +away +– /m)
-  assert.match(text, /^ {2}r1: the feed is unreachable .*\(feed\/away\): see the log for the reason/m)
+  assert.match(text, /^ {2}r1: the feed is unreachable .*\(feed\/unreachable\): see the log for the reason/m)
   assert.match(text, /^ {2}r2: the disk is full.*\(store\/disk-low\): free disk space/m)
   assert.match(text, /^m1 +answers +3 +4 +0 +127\.0\.0\.1:8641$/m)
   assert.match(text, /^ {2}r4: of\/another-release$/m)

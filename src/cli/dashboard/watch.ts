@@ -35,7 +35,7 @@ export const watchOptions = {
 
 type WatchOptions = OptionValues<typeof watchOptions>
 
-/** Redraws the view until the user quits. @throws Fault status/no-gateway, dashboard/away */
+/** Redraws the view until the user quits. @throws Fault status/no-gateway, dashboard/unreachable */
 export async function watchCluster(values: WatchOptions): Promise<void> {
   const home = createHome('status', values)
   const { scope, clock } = home
@@ -65,7 +65,7 @@ async function printOnce(values: WatchOptions, home: Home): Promise<void> {
   }
 }
 
-/** Resolves when there is something to show. @throws Fault status/no-gateway, dashboard/away */
+/** Resolves when there is something to show. @throws Fault status/no-gateway, dashboard/unreachable */
 async function follow(values: WatchOptions, home: Home): Promise<() => ClusterStatus> {
   const { clock, scope } = home
   const { dashboardUrl } = values

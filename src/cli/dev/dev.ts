@@ -357,11 +357,11 @@ function dataFolder(path: string | undefined, scope: Scope): string {
   const dir = resolve(path)
   try {
     mkdirSync(dir, { recursive: true })
-    scope.defer(lockFolder(dir, { code: 'dev/held', what: 'dev cluster' }))
+    scope.defer(lockFolder(dir, { code: 'dev/locked', what: 'dev cluster' }))
   } catch (cause) {
     if (cause instanceof Fault) throw cause
     throw new Fault(
-      'dev/data-folder',
+      'dev/datadir',
       `the data folder ${dir} cannot be written: ${messageOf(cause)}`,
       {},
       { cause },

@@ -124,7 +124,7 @@ function createCheck() {
         parts.set(producer, [...(effect.index === 0 ? [] : (parts.get(producer) ?? [])), body.bytes])
       else if (effect.kind === 'alarm')
         process.stderr.write(`record ${position}: ${JSON.stringify(effect.alarm)}\n`)
-      else if (effect.kind === 'frameWhole') {
+      else if (effect.kind === 'frameComplete') {
         const verdict = checkFrame(
           concatBytes(...(parts.get(producer) ?? [])),
           effect.frame,

@@ -73,7 +73,7 @@ export const feedServeCommand = defineCommand({
       )
     await runService(home, async () => {
       const disk = createDisk(values.dataPath)
-      scope.defer(lockFolder(values.dataPath, { code: 'feed/held', what: 'feed' }))
+      scope.defer(lockFolder(values.dataPath, { code: 'feed/locked', what: 'feed' }))
       const segments = await openSegmentedLog(values, { disk, random, checksum, clock, log })
       scope.defer(() => segments.close())
       scope.spawn('write the log', (signal) => segments.untilBroken(signal))

@@ -42,8 +42,8 @@ export const fenceCommand = defineCommand({
     const secret = secretIn(values)
     const { status, text } = await send({ master, from }, masterUrl, secret)
     if (status === 401)
-      throw new Fault('fence/refused', `the master at ${masterUrl} ${secretRefused(secret)}`)
-    if (status !== 200) throw new Fault('fence/refused', `${master} is not fenced: ${text}`, { status })
+      throw new Fault('fence/rejected', `the master at ${masterUrl} ${secretRefused(secret)}`)
+    if (status !== 200) throw new Fault('fence/rejected', `${master} is not fenced: ${text}`, { status })
     process.stdout.write(`${master} is fenced: the other masters derive the blocks from ${from} on\n`)
   },
 })

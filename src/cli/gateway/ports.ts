@@ -23,7 +23,7 @@ import type { EdgeOptions } from './options.ts'
 
 type Values = EdgeOptions & GatewayOptions
 
-/** @returns their URLs @throws Fault options/*, disk/failed, net/port-in-use, net/refused */
+/** @returns their URLs @throws Fault options/*, disk/failed, net/port-in-use, net/listen-failed */
 export async function openPorts(
   values: Values,
   gateway: Gateway,

@@ -20,7 +20,7 @@ export interface Join {
   readonly notes: Notes
 }
 
-/** Checks the options now. Undefined without them. @throws Fault options/overlay, door/open */
+/** Checks the options now. Undefined without them. @throws Fault options/gossip, handshake/secret-required */
 export function joinerFor(
   { join: contacts, gossipListen, dataPath }: OverlayOptions & { readonly dataPath?: string },
   home: Home,
@@ -32,7 +32,7 @@ export function joinerFor(
   const far = contacts.find((contact) => !isLocal(contact))
   if (far !== undefined && isLocal(listen))
     throw new Fault(
-      'options/overlay',
+      'options/gossip',
       `the member at ${far} could not reach this process: add --gossip-listen HOST:PORT with an address of this machine`,
     )
   refuseOpen(listen, home.secret)
@@ -67,16 +67,16 @@ function absolute(address: string): string {
   return address.replace(/(?<=^unix:).+/, (path) => resolve(path))
 }
 
-/** @throws Fault options/overlay */
+/** @throws Fault options/gossip */
 export function checkOverlayAddress(address: string, flag: string): void {
   if (/^\w+:\/\//.test(address) || ANY_HOST.test(address))
     throw new Fault(
-      'options/overlay',
+      'options/gossip',
       `${flag}: members cannot dial ${address}. Write HOST:PORT with the address of one machine, or unix:PATH`,
     )
   try {
     endpoint(address)
   } catch (cause) {
-    throw new Fault('options/overlay', `${flag}: ${messageOf(cause)}`, {}, { cause })
+    throw new Fault('options/gossip', `${flag}: ${messageOf(cause)}`, {}, { cause })
   }
 }

@@ -48,7 +48,7 @@ export interface Joined {
   readonly found: () => Found
 }
 
-/** @throws Fault door/* if all contacts refuse this replica, and those of Join */
+/** @throws Fault handshake/* if all contacts refuse this replica, and those of Join */
 export async function joinAsReplica(
   given: Given,
   { join, board: boardMemory }: { readonly join: Join; readonly board: SharedArrayBuffer },

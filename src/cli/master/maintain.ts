@@ -98,7 +98,7 @@ export const maintainCommand = defineCommand({
     }
     if (values.release !== undefined) {
       const ended = await master.post({ do: 'release', lease: values.release })
-      if (!ended.ok) throw new Fault('maintain/refused', ended.why)
+      if (!ended.ok) throw new Fault('maintain/rejected', ended.why)
       return
     }
     if (operands.length === 0)
@@ -111,7 +111,7 @@ export const maintainCommand = defineCommand({
   },
 })
 
-/** The lease. @throws Fault maintain/refused, maintain/no-master */
+/** The lease. @throws Fault maintain/rejected, maintain/no-master */
 async function begin(master: Master, wish: object, waitMs: number): Promise<string> {
   const untilMs = performance.now() + waitMs
   for (let told = ''; ; ) {
@@ -121,7 +121,7 @@ async function begin(master: Master, wish: object, waitMs: number): Promise<stri
     })
     const lease = !(answer instanceof Fault) && answer.ok ? answer.value['lease'] : undefined
     if (lease !== undefined) return lease
-    const fault = answer instanceof Fault ? answer : new Fault('maintain/refused', whyOf(answer))
+    const fault = answer instanceof Fault ? answer : new Fault('maintain/rejected', whyOf(answer))
     if (performance.now() >= untilMs) throw fault
     if (fault.message !== told) process.stderr.write(`waiting: ${fault.message}\n`)
     told = fault.message

@@ -102,7 +102,7 @@ function report(verdict: Verdict, seconds: number): void {
   if (verdict.kind === 'differs') {
     const { what, expected, computed } = verdict
     throw new Fault(
-      'check/differs',
+      'check/mismatch',
       `the store is not what it says: ${what} is ${expected}, and the flat state gives ${computed}. Remove its folder, it is filled again`,
       { what, expected, computed },
     )

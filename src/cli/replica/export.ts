@@ -93,13 +93,9 @@ function read(store: Store, from: number, to: number): Uint8Array[] {
     for (let number = from; number <= to; number++) {
       const block = snapshot.block(number)
       if (block === undefined)
-        throw new Fault(
-          'export/reorganised',
-          `block ${number} left the chain while it was written: run it again`,
-          {
-            number,
-          },
-        )
+        throw new Fault('export/reorg', `block ${number} left the chain while it was written: run it again`, {
+          number,
+        })
       blocks.push(encodeBlock(block))
     }
     return blocks

@@ -50,7 +50,7 @@ export function takeOrders(
 
 /**
  * Resolves when the replica has carried out the order.
- * @throws Fault drain/no-replica, drain/failed, drain/too-long
+ * @throws Fault drain/no-replica, drain/failed, drain/timeout
  */
 export async function sendOrder(dataPath: string, order: ReplicaOrder): Promise<void> {
   const pid = holderOf(lockPath(dataPath))
@@ -84,11 +84,9 @@ export async function sendOrder(dataPath: string, order: ReplicaOrder): Promise<
         { pid },
       )
   }
-  throw new Fault(
-    'drain/too-long',
-    `the replica (pid ${pid}) did not finish the order in time; see its log`,
-    { pid },
-  )
+  throw new Fault('drain/timeout', `the replica (pid ${pid}) did not finish the order in time; see its log`, {
+    pid,
+  })
 }
 
 function readOrder(file: string): string | undefined {

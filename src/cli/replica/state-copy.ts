@@ -37,7 +37,7 @@ export function wantsCopier({
 
 /**
  * A copy takes hours, so it is durable. Its keys are hashes, so the system does not read ahead in it.
- * @throws Fault copy/format, and those of openLmdb
+ * @throws Fault state-sync/format, and those of openLmdb
  */
 export function openCopy(place: Place, mode: 'writer' | 'reader', scope: Pick<Scope, 'defer'>): KeyValue {
   const kv = openLmdb({ path: copyPath(place), mode, durable: true, cacheBytes: 0 })

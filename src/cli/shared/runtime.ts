@@ -36,7 +36,7 @@ export interface Home {
   /** The cluster's, where there is one. */
   readonly secret: string | undefined
   readonly scope: Scope
-  /** An HTTP server that closes with the scope. @throws Fault net/port-in-use, net/refused */
+  /** An HTTP server that closes with the scope. @throws Fault net/port-in-use, net/listen-failed */
   readonly listen: HttpServer['listen']
 }
 

@@ -54,10 +54,10 @@ export async function runThread(name: string, start: (life: ThreadLife) => Promi
   }
 }
 
-/** Threads share memory and a store, whose layouts may change with each release. @throws Fault thread/other-release */
+/** Threads share memory and a store, whose layouts may change with each release. @throws Fault thread/release-mismatch */
 function assertRelease(running: string | undefined): void {
   const installed = ownRelease()
   if (installed === running) return
   const message = `release ${installed} was installed over the files of this process (${running}): start it again`
-  throw new Fault('thread/other-release', message)
+  throw new Fault('thread/release-mismatch', message)
 }

@@ -140,7 +140,7 @@ async function create(values: Values, task: Task): Promise<void> {
 /**
  * Chooses where to begin reading the feed before the state is read. So a missing checkpoint does not cost hours of
  * work, and the file of a running master does not pass the snapshot meanwhile.
- * @throws Fault feed/foreign, snapshot/not-now
+ * @throws Fault feed/foreign, snapshot/not-ready
  */
 async function checkpoints(
   values: Values & { readonly feed: string },

@@ -104,13 +104,13 @@ async function refresh(values: Values, control: Control): Promise<void> {
   if (values.stop !== undefined) await runShell(values.stop, variablesOf(old))
 }
 
-/** Adds the generation, unless an earlier run has. @throws Fault switch/no-front, control/* */
+/** Adds the generation, unless an earlier run has. @throws Fault switch/no-group, control/* */
 async function planned({ group, newFeed, agree }: Values, control: Control) {
   const [, cluster, number] =
     /^(.*)\/(\d+)$/.exec((await readFront(control, group)).record?.floor.feed ?? '') ?? []
   if (cluster === undefined)
     throw new Fault(
-      'switch/no-front',
+      'switch/no-group',
       `no gateway has served the front "${group}": start the gateways with this --control`,
     )
   const [served, { plans: feeds }] = [Number(number), generationsIn((await control.list(CONFIG)).items)]

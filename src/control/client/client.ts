@@ -17,7 +17,7 @@ export interface ControlClient extends Control {
    *
    * @throws Fault control/members, control/unavailable
    */
-  steer<R extends Request & { kind: 'members' | 'seat' | 'transfer' | 'snapshot' }>(
+  steer<R extends Request & { kind: 'members' | 'changeMembers' | 'transfer' | 'snapshot' }>(
     request: R,
   ): Promise<Answers[R['kind']]>
 }

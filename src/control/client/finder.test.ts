@@ -9,9 +9,9 @@ test('MemberDiscovery reports a wrong secret only if a seed address rejects it, 
   const askWithRefusalAt = (refusing: string) => {
     const finder = new Finder(['a:1', 'b:1'], {} as never, { clock: createVirtualClock(), kept } as never)
     finder.lines.ask = (address) =>
-      Promise.reject(new Fault(address === refusing ? 'door/secret' : 'net/lost', ''))
+      Promise.reject(new Fault(address === refusing ? 'handshake/secret' : 'net/lost', ''))
     return finder.ask('leader', { kind: 'members' }, 100)
   }
   await assert.rejects(askWithRefusalAt('old:1'), { code: 'net/lost' })
-  await assert.rejects(askWithRefusalAt('b:1'), { code: 'door/secret' })
+  await assert.rejects(askWithRefusalAt('b:1'), { code: 'handshake/secret' })
 })

@@ -56,7 +56,7 @@ export class Finder {
       (await (this.#refreshing ??= this.#refresh(timeoutMs).finally(() => (this.#refreshing = undefined))))
     try {
       const answer = await this.lines.ask(chosen[whom], request, timeoutMs)
-      if (request.kind === 'seat') this.#remember(answer as Topology, [])
+      if (request.kind === 'changeMembers') this.#remember(answer as Topology, [])
       return answer
     } catch (thrown) {
       if (!(thrown instanceof Fault)) throw thrown
@@ -75,7 +75,7 @@ export class Finder {
     const [address, freshest] = freshestOf(heard)
     if (heard.some(([, { store }]) => store !== freshest.store))
       throw new Fault(
-        'control/other-store',
+        'control/store-mismatch',
         'the addresses belong to different control stores: check --control',
       )
     this.#store = freshest.store
@@ -114,7 +114,7 @@ export class Finder {
       // A wrong secret is a more useful error than a member that is down, unless only a cached address
       // rejects it.
       const ofSeeds = (errors as Fault[]).slice(0, new Set(this.#seeds).size)
-      throw ofSeeds.find(({ code }) => code === 'door/secret') ?? errors[0]
+      throw ofSeeds.find(({ code }) => code === 'handshake/secret') ?? errors[0]
     })
     await Promise.race([
       Promise.allSettled(asking),

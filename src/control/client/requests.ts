@@ -56,7 +56,7 @@ export type Request =
   | { readonly kind: 'changes'; readonly prefix: string; readonly after: number }
   | Run
   | { readonly kind: 'members' | 'snapshot' }
-  | { readonly kind: 'seat'; readonly seats: readonly SeatWish[] }
+  | { readonly kind: 'changeMembers'; readonly seats: readonly SeatWish[] }
   | { readonly kind: 'transfer'; readonly to: number }
   | { readonly kind: 'chunk'; readonly name: string; readonly offset: number }
 

@@ -26,7 +26,7 @@ export function encodeControlFrame({ id, content, lines = [] }: ControlFrame): U
 /**
  * Decodes a message. The content does not share memory with `bytes`.
  *
- * @throws Fault door/protocol
+ * @throws Fault handshake/protocol
  */
 export function decodeControlFrame(bytes: Uint8Array): ControlFrame {
   try {
@@ -39,6 +39,6 @@ export function decodeControlFrame(bytes: Uint8Array): ControlFrame {
     if (!Number.isInteger(id)) throw new TypeError('message has no id')
     return { id, content, lines }
   } catch (cause) {
-    throw new Fault('door/protocol', 'malformed control store message', {}, { cause })
+    throw new Fault('handshake/protocol', 'malformed control store message', {}, { cause })
   }
 }

@@ -107,7 +107,7 @@ export function frameOf(letter: Letter): ControlFrame {
  * Decodes and validates a message from another member.
  *
  * @param sender the member id from the connection's handshake
- * @throws Fault door/protocol
+ * @throws Fault handshake/protocol
  */
 export function readLetter({ content, lines = [] }: ControlFrame, sender: number | undefined): Letter {
   const wrong = findProblem(letterShape, content)
@@ -128,5 +128,5 @@ function withBody(letter: Letter, body: Body): Letter {
 }
 
 function malformed(what: string): Fault {
-  return new Fault('door/protocol', `Raft message${what}`)
+  return new Fault('handshake/protocol', `Raft message${what}`)
 }

@@ -19,7 +19,7 @@ interface WatchParts {
 /**
  * Yields the events under `prefix` after revision `after`, until the signal is aborted.
  *
- * @throws Fault control/too-old, control/other-store, control/etcd
+ * @throws Fault control/too-old, control/store-mismatch, control/etcd
  */
 export async function* watchEtcd(
   { prefix, after }: { prefix: string; after: number },
@@ -54,7 +54,7 @@ export async function* watchEtcd(
       broken.isSo = true
       if ((await probing) === 'wentBack')
         throw new Fault(
-          'control/other-store',
+          'control/store-mismatch',
           `etcd is behind this watch's revision ${after}: it was restored or recreated`,
         )
     } finally {

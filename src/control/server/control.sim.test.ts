@@ -15,7 +15,7 @@ async function running(t: TestContext, settings: Partial<MemberSettings> = {}) {
   const client = cluster.client(parts.life, { timeoutMs: 3_000 })
   await client.steer({ kind: 'transfer', to: 1 })
   const set = (key: string, value: string | null = '') => client.write([{ key, value }])
-  const seat = (...seats: SeatWish[]) => client.steer({ kind: 'seat', seats })
+  const seat = (...seats: SeatWish[]) => client.steer({ kind: 'changeMembers', seats })
   const process = (id: number) => cluster.machines[id - 1]?.process
   return { ...parts, cluster, client, set, seat, process, clock: parts.life.clock }
 }
@@ -127,9 +127,9 @@ test('a recreated store rejects the sessions, leases and revisions of the previo
     Object.assign(machine, { disk: createSimDisk(life.random) }).process.start()
   const newer = cluster.client(life, { timeoutMs: 3_000 })
   await newer.grant(60_000)
-  await assert.rejects(client.get('old'), { code: 'control/other-store' })
+  await assert.rejects(client.get('old'), { code: 'control/store-mismatch' })
   await assert.rejects(newer.watch('', 99, t.signal)[Symbol.asyncIterator]().next(), {
-    code: 'control/other-store',
+    code: 'control/store-mismatch',
   })
   await client.steer({ kind: 'transfer', to: 1 }) // after a redirect the outcome would be unknown
   assert.equal(await client.renew(lease.id), false)
@@ -191,7 +191,7 @@ test('a member that restarts with an empty data directory is rejected before it 
   const transport = createTransport(life, cluster.network)
   const parts = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
   const wiped = await startControlMember(settings, parts)
-  await assert.rejects(wiped.failed, { code: 'control/forgotten' })
+  await assert.rejects(wiped.failed, { code: 'control/data-lost' })
   assert.notEqual(cluster.machines[1]?.member?.raft.role.kind, 'leader')
 })
 

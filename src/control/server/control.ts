@@ -23,7 +23,7 @@ import { Store } from './store/store.ts'
 export interface RunningMember {
   readonly address: string
   readonly driver: Driver
-  /** Rejects with the Fault that stopped the member: disk/*, control/damaged, control/forgotten. */
+  /** Rejects with the Fault that stopped the member: disk/*, control/damaged, control/data-lost. */
   readonly failed: Promise<void>
   /** Stops the member. A leader transfers leadership first. @throws the same Faults as `failed` */
   close(): Promise<void>
@@ -33,7 +33,7 @@ export interface RunningMember {
  * Starts a member: opens its data directory, restores its snapshot, starts listening and joins the Raft
  * cluster.
  *
- * @throws Fault options/control, control/damaged, disk/*, door/open, net/port-in-use
+ * @throws Fault options/control, control/damaged, disk/*, handshake/secret-required, net/port-in-use
  */
 export async function startControlMember(
   settings: MemberSettings,

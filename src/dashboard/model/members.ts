@@ -152,7 +152,7 @@ function master(line: GatewayPage['masters'][number], facts: MemberFacts, parts:
   const state = ((): MemberState => {
     if (!isThere) return absent(facts, parts.heard.lastMs(line.address))
     const said = masterState(phase)
-    if (conditions.includes('master/block-refused')) return 'stalled'
+    if (conditions.includes('master/block-rejected')) return 'stalled'
     if (said !== 'at head' || feedHead === undefined) return said
     if (takesNoBlock(facts, parts, own?.sinceMs ?? 0)) return 'stalled'
     return isFarBehind(behind, blockTimeMs) ? 'catching up' : said

@@ -96,7 +96,7 @@ export async function getText(url: string, http: HttpClient, signal: AbortSignal
   })
   if (status !== 200)
     throw new Fault(
-      'dashboard/no-page',
+      'dashboard/bad-endpoint',
       `${url} returned HTTP ${status}: check the address, and use the --admin-port if the gateway has one`,
     )
   return goText(body)
@@ -108,14 +108,14 @@ function pageIn(text: string, url: string): GatewayPage {
     page = JSON.parse(text) as Partial<GatewayPage> | null
   } catch (thrown) {
     throw new Fault(
-      'dashboard/no-page',
+      'dashboard/bad-endpoint',
       `${url}/status is not JSON: ${messageOf(thrown)}. Check that the address is a gateway`,
     )
   }
   const lists = [page?.heads, page?.replicas, page?.masters]
   if (lists.every((list) => Array.isArray(list))) return page as GatewayPage
   throw new Fault(
-    'dashboard/no-page',
+    'dashboard/bad-endpoint',
     `${url}/status is not from a gateway of this release: check the address, or upgrade the gateway`,
   )
 }

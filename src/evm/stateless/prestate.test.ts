@@ -21,5 +21,7 @@ test('a recorded prestate suffices to execute the block in one run, even if the 
 })
 
 test('recordPrestate throws if the state yields different receipts', () => {
-  assert.throws(() => recordPrestate(block, world.rules, worldWith(0n).view), { code: 'copy/block-differs' })
+  assert.throws(() => recordPrestate(block, world.rules, worldWith(0n).view), {
+    code: 'state-sync/block-mismatch',
+  })
 })

@@ -25,7 +25,7 @@ const [ADDRESS_BYTES, WORD_BYTES, CODE_HASH_AT] = [20, 32, 40]
 /**
  * Executes a block and returns the state that it read, along with its delta.
  *
- * @throws Fault copy/block-differs if the results do not match the header; wasm/trap
+ * @throws Fault state-sync/block-mismatch if the results do not match the header; wasm/trap
  */
 export function recordPrestate(
   block: Block,
@@ -39,7 +39,7 @@ export function recordPrestate(
   if (checked.kind === 'different') {
     const { field, expected, computed } = checked.difference
     throw new Fault(
-      'copy/block-differs',
+      'state-sync/block-mismatch',
       `block ${number} does not match local state: header has ${field} ${expected}, computed ${computed}`,
     )
   }

@@ -31,7 +31,7 @@ export type FeedCall = Omit<Call, 'versions'>
  * Connects to a feed host and performs the handshake. Callers retry after any of the Faults below, because a
  * mismatched secret or release can be fixed at either end.
  *
- * @throws Fault net/unreachable, feed/refused, feed/lost
+ * @throws Fault net/unreachable, feed/rejected, feed/lost
  */
 export async function openRemoteRecordLog(
   address: string,
@@ -48,9 +48,9 @@ export async function openRemoteRecordLog(
   } catch (cause) {
     const code = faultCode(cause)
     if (code === undefined || code === 'net/unreachable') throw cause
-    const isRefused = code.startsWith('door/')
+    const isRefused = code.startsWith('handshake/')
     throw new Fault(
-      isRefused ? 'feed/refused' : 'feed/lost',
+      isRefused ? 'feed/rejected' : 'feed/lost',
       `cannot open feed at ${address}: ${messageOf(cause)}`,
       { code },
       { cause },

@@ -8,8 +8,8 @@ import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { BlockRef as BlockRefMessage } from './gen/drover/feed/v1/feed_pb.js'
 
-export function malformed(what: string): Fault<'wire/malformed'> {
-  return new Fault('wire/malformed', `malformed feed record: ${what}`, { what })
+export function malformed(what: string): Fault<'codec/malformed'> {
+  return new Fault('codec/malformed', `malformed feed record: ${what}`, { what })
 }
 
 export function fixed(bytes: Uint8Array, length: number, what: string): Uint8Array {

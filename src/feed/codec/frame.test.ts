@@ -321,7 +321,7 @@ test('decodeRecord rejects truncated or excess ancestor hashes of a start block'
   for (const length of [31, 33, 257 * 32]) {
     const spoiled = { chainConfig: '{}', hashesBelow: new Uint8Array(length) }
     const encoded = encodeRecord({ ...example, body: { ...example.body, living: spoiled } })
-    assert.throws(() => decodeRecord(encoded), { code: 'wire/malformed' })
+    assert.throws(() => decodeRecord(encoded), { code: 'codec/malformed' })
   }
 })
 
@@ -338,18 +338,18 @@ test('decodeRecord has distinct Faults for a newer schema, an unknown kind and r
     toBinary(RecordSchema, create(RecordSchema, { schema: 1, kind: 'heartbeat', ...fields }))
   assert.equal(
     code(() => decodeRecord(made({ schema: RECORD_VERSIONS_READ.to + 1 }))),
-    'wire/newer-schema',
+    'codec/newer-schema',
   )
   assert.equal(
     code(() => decodeRecord(made({ kind: 'settings' }))),
-    'wire/unknown-kind',
+    'codec/unknown-kind',
   )
   assert.equal(
     code(() => decodeRecord(made({}))),
-    'wire/malformed',
+    'codec/malformed',
   )
   assert.equal(
     code(() => decodeRecord(Uint8Array.of(255, 255, 255))),
-    'wire/malformed',
+    'codec/malformed',
   )
 })

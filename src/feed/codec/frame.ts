@@ -80,7 +80,7 @@ export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
  *
  * @param digests `covered` skips the section digests, if the caller has already checked the digest of
  *   `bytes`. Hashing the decompressed sections would take longer than the rest of the decoding.
- * @throws Fault wire/malformed, chain/*, compress/damaged
+ * @throws Fault codec/malformed, chain/*, compress/damaged
  */
 export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: Digests = 'check'): Frame {
   const message = parse(bytes)
@@ -158,7 +158,7 @@ function parse(bytes: Uint8Array): FrameMessage {
   try {
     return fromBinary(FrameSchema, bytes)
   } catch (cause) {
-    throw new Fault('wire/malformed', `a frame is malformed: ${messageOf(cause)}`, {}, { cause })
+    throw new Fault('codec/malformed', `a frame is malformed: ${messageOf(cause)}`, {}, { cause })
   }
 }
 

@@ -64,14 +64,14 @@ export function encodeRecord(record: FeedRecord): Uint8Array {
 /**
  * Decodes and validates a feed record.
  *
- * @throws Fault wire/newer-schema or wire/unknown-kind if this release is too old to read it; wire/malformed
+ * @throws Fault codec/newer-schema or codec/unknown-kind if this release is too old to read it; codec/malformed
  */
 export function decodeRecord(bytes: Uint8Array): FeedRecord {
   const message = parse(bytes)
   const { schema } = message
   if (!isWithin(schema, RECORD_VERSIONS_READ)) {
     throw new Fault(
-      'wire/newer-schema',
+      'codec/newer-schema',
       `a record has schema ${schema}, but this release reads ${rangeText(RECORD_VERSIONS_READ)}: upgrade this process`,
       { schema },
     )
@@ -92,7 +92,7 @@ function parse(bytes: Uint8Array): RecordMessage {
   try {
     return fromBinary(RecordSchema, bytes)
   } catch (cause) {
-    throw new Fault('wire/malformed', `malformed feed record: ${messageOf(cause)}`, {}, { cause })
+    throw new Fault('codec/malformed', `malformed feed record: ${messageOf(cause)}`, {}, { cause })
   }
 }
 
@@ -132,7 +132,7 @@ function encodeBody(body: RecordBody): { case: NonNullable<BodyMessage['case']>;
 function decodeBody({ kind, body }: RecordMessage): RecordBody {
   if (!KINDS.includes(kind)) {
     throw new Fault(
-      'wire/unknown-kind',
+      'codec/unknown-kind',
       `a record has the kind "${kind}", which this release does not support: upgrade this process`,
       { kind },
     )

@@ -42,7 +42,7 @@ export type Digests = 'check' | 'covered'
 /**
  * Decompresses a section and, if `digests` is `check`, verifies its digest.
  *
- * @throws Fault wire/malformed, and errors from the compressor
+ * @throws Fault codec/malformed, and errors from the compressor
  */
 export function openSection(
   section: Section | undefined,

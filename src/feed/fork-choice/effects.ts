@@ -25,7 +25,7 @@ export type FeedEffect =
    * The producer's kept parts form the first complete frame of a block. Store the frame in the side-chain
    * store and drop the parts.
    */
-  | { readonly kind: 'frameWhole'; readonly frame: WholeFrame }
+  | { readonly kind: 'frameComplete'; readonly frame: WholeFrame }
   /**
    * The cluster's head moved. Undo blocks newest first, then apply blocks oldest first. All frames to apply
    * are complete.
@@ -53,7 +53,7 @@ export type FeedEffect =
       readonly blocks: readonly BlockRef[]
     }
   /** The safe or finalized block changed. */
-  | { readonly kind: 'marksMoved'; readonly safe: BlockRef; readonly finalized: BlockRef }
+  | { readonly kind: 'finalityMoved'; readonly safe: BlockRef; readonly finalized: BlockRef }
   /** These non-canonical frames can no longer become canonical. */
   | { readonly kind: 'sideDropped'; readonly blocks: readonly BlockRef[] }
   /**

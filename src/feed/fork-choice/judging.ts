@@ -151,7 +151,7 @@ function marks(state: FeedState, tree: BlockTree, event: KeptEvent): FeedEffect[
   else if (onChain(event.safe) && event.safe.number > state.safe.number) state.safe = event.safe
   if (state.safe.number < state.finalized.number) state.safe = state.finalized
   if (sameBlock(safe, state.safe) && sameBlock(finalized, state.finalized)) return []
-  return [{ kind: 'marksMoved', safe: state.safe, finalized: state.finalized }]
+  return [{ kind: 'finalityMoved', safe: state.safe, finalized: state.finalized }]
 }
 
 /** Returns the producers whose latest event has not been evaluated yet, in feed order. */

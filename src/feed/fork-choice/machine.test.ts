@@ -199,7 +199,7 @@ test('FeedMachine applies only complete frames, never reverts finality, and keep
       let finalized = 0
       for (const { effects, canonical, heads } of run(commands).states) {
         for (const effect of effects) {
-          if (effect.kind === 'frameWhole') whole.add(effect.frame.block.hash)
+          if (effect.kind === 'frameComplete') whole.add(effect.frame.block.hash)
           if (effect.kind === 'headMoved') for (const { hash } of effect.apply) assert.ok(whole.has(hash))
         }
         assert.ok(heads !== undefined && heads.finalized.number >= finalized)

@@ -205,7 +205,7 @@ function take({ state, tree }: Born, position: number, record: FeedRecord): Feed
   switch (body.kind) {
     case 'framePart': {
       const assembled = takePart(state, tree, id, producer, body)
-      const whole = assembled.some(({ kind }) => kind === 'frameWhole')
+      const whole = assembled.some(({ kind }) => kind === 'frameComplete')
       return [...effects, ...assembled, ...(whole ? judgeParked(state, tree) : [])]
     }
     case 'headEvent': {

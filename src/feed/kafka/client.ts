@@ -275,11 +275,11 @@ function faultOf(thrown: unknown, where: string, what: string): Fault {
     const message = isUnknownUser
       ? `the brokers at ${where} rejected the credentials: check --kafka-sasl, --kafka-user and the password`
       : `the brokers at ${where} denied permission to ${what} (${codes.join(', ')})`
-    return new Fault('feed/refused', message, detail, cause)
+    return new Fault('feed/rejected', message, detail, cause)
   }
   if (codes.some((code) => CERTIFICATE.test(code))) {
     const message = `the certificate of the brokers at ${where} is not accepted: ${reasonOf(thrown)}: check --kafka-ca and the names in the certificate`
-    return new Fault('feed/refused', message, detail, cause)
+    return new Fault('feed/rejected', message, detail, cause)
   }
   const message = `the feed at ${where} cannot be reached: ${what}: ${reasonOf(thrown)}`
   return new Fault('feed/lost', message, detail, cause)
@@ -295,7 +295,7 @@ function appendFault(thrown: unknown, where: string): Fault {
       { cause: thrown },
     )
   const fault = faultOf(thrown, where, 'append')
-  return fault.code === 'feed/refused'
+  return fault.code === 'feed/rejected'
     ? fault
     : new Fault(
         'feed/append-unknown',

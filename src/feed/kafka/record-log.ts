@@ -46,7 +46,7 @@ export interface KafkaLogOptions extends KafkaSecurity {
 /**
  * Opens a feed on Kafka, after checking its topic or, with `mayCreate`, creating it.
  *
- * @throws Fault feed/lost, feed/refused, feed/topic-missing, feed/topic-settings
+ * @throws Fault feed/lost, feed/rejected, feed/topic-missing, feed/topic-settings
  */
 export async function openKafkaRecordLog(options: KafkaLogOptions): Promise<TrimmableLog> {
   const client = openKafkaClient(options.brokers, options, options.firstAsked)

@@ -71,5 +71,5 @@ function complete(
   const frame: WholeFrame = { ...rest, producer: id }
   tree.add({ block: frame.block, parent: frame.parent })
   firstWord(state, frame)
-  return [{ kind: 'frameWhole', frame }]
+  return [{ kind: 'frameComplete', frame }]
 }

@@ -63,7 +63,7 @@ test('the feed host lets an operator trim, but not a caller that may only append
     message: /may only append and read/,
   })
   await assert.rejects(open({ ...OPERATOR, secret: SECRETS.secret }), {
-    code: 'feed/refused',
+    code: 'feed/rejected',
     message: /wrong secret/,
   })
   assert.deepEqual(trimmed, [])
@@ -76,7 +76,7 @@ test('a feed host without a trim secret lets no caller trim', async () => {
   const { start, open } = await rig(logWith({}), { trimSecret: undefined })
   await start()
   await assert.rejects(open(OPERATOR), {
-    code: 'feed/refused',
+    code: 'feed/rejected',
     message: /start the feed host with --trim-secret/,
   })
 })

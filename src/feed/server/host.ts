@@ -54,7 +54,7 @@ export interface FeedHostParts extends GreetParts {
  * Starts serving `deps.log` at `options.listen`: the `feed` service for appends and reads, and the `trim`
  * service if a trim secret is set.
  *
- * @throws Fault door/open, net/port-in-use, net/refused
+ * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed
  */
 export async function startFeedHost(
   options: FeedHostOptions,

@@ -81,7 +81,7 @@ export function encodeFlip(message: FromGateway | ToHolder): Uint8Array {
 /**
  * Decodes a gateway's message to the coordinator.
  *
- * @throws Fault door/protocol if it is malformed
+ * @throws Fault handshake/protocol if it is malformed
  */
 export function decodeFromGateway(bytes: Uint8Array): FromGateway {
   return decode(bytes, fromGateway) as FromGateway
@@ -90,7 +90,7 @@ export function decodeFromGateway(bytes: Uint8Array): FromGateway {
 /**
  * Decodes the coordinator's message to a gateway.
  *
- * @throws Fault door/protocol if it is malformed
+ * @throws Fault handshake/protocol if it is malformed
  */
 export function decodeToHolder(bytes: Uint8Array): ToHolder {
   return decode(bytes, toHolder) as ToHolder
@@ -100,6 +100,6 @@ function decode(bytes: Uint8Array, shape: Schema): unknown {
   try {
     return parse(shape, JSON.parse(fromUtf8(bytes)), (problem) => new TypeError(`the message${problem}`))
   } catch (cause) {
-    throw new Fault('door/protocol', 'received a malformed message from another gateway', {}, { cause })
+    throw new Fault('handshake/protocol', 'received a malformed message from another gateway', {}, { cause })
   }
 }

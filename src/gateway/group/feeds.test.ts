@@ -35,7 +35,7 @@ test('Feeds raises the head-held condition only for a dispute in the served feed
   }
   const shown = ['c/2', 'c/1', undefined].map((served) => {
     feeds.showHeld(served)
-    return conditions.has('gateway/head-held')
+    return conditions.has('gateway/head-stalled')
   })
   assert.deepEqual(shown, [false, true, true])
 })

@@ -244,7 +244,7 @@ export class Front implements Head {
     const { conditions } = this.#parts
     this.#isCutOff = this.#ungrantedMs >= this.#times.recoveryMs
     const { holder, floor } = this.#election.record ?? {}
-    conditions.set('gateway/no-grant', this.#isCutOff, {
+    conditions.set('gateway/no-lease', this.#isCutOff, {
       coordinator: holder?.address,
       feed: floor?.feed,
       error: this.#failure?.message,

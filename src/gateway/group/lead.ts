@@ -96,6 +96,6 @@ export class Lead {
 
   #ownIndex(): number {
     const { phase, ready } = this.state
-    return Math.max(phase.kind === 'taking' ? -1 : phase.served.position, ready?.position ?? -1)
+    return Math.max(phase.kind === 'takeover' ? -1 : phase.served.position, ready?.position ?? -1)
   }
 }

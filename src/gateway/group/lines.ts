@@ -61,7 +61,7 @@ export class Lines {
   /**
    * Starts listening for other gateways.
    *
-   * @throws Fault door/open, net/port-in-use, net/refused
+   * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed
    */
   listen(): ReturnType<typeof listenAtDoor> {
     const { id, groupListen, secret } = this.#settings

@@ -129,7 +129,7 @@ export async function switchFeed(
       const { record: found, order, writeOrder } = await readFront(control, group)
       if (found === undefined)
         throw new Fault(
-          'switch/no-front',
+          'switch/no-group',
           `no gateway has served the front "${group}": start the gateways with this --control and --group`,
         )
       if (order === undefined) await writeOrder({ cluster, generation, isForced, lease })

@@ -92,7 +92,7 @@ export class Switcher {
     if (this.#attempt !== undefined || this.#state.writing !== undefined) return undefined
     const mayGuess =
       this.#settings.failoverMode === 'unclean' && this.#parts.clock.nowMs() >= this.#state.inheritedUntilMs
-    const served = phase.kind !== 'taking' || mayGuess ? lastKnown(this.#state) : undefined
+    const served = phase.kind !== 'takeover' || mayGuess ? lastKnown(this.#state) : undefined
     if (served !== undefined && switchesOf(served) < switchesOf(ledger.floor)) return undefined
     const answer = order === undefined || order.answer === SWITCHED ? undefined : this.#obey(order, served)
     if (served !== undefined && this.#attempt === undefined) this.#failOver(served)

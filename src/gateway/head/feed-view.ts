@@ -94,8 +94,8 @@ export function createFeedView(nonce: number, parts: FeedViewParts, changed: () 
  */
 export function showHeld({ conditions, metrics }: FeedViewParts, held: Held | undefined): void {
   const isHeld = held !== undefined
-  if (conditions.has('gateway/head-held') === isHeld) return
-  conditions.set('gateway/head-held', isHeld, held)
+  if (conditions.has('gateway/head-stalled') === isHeld) return
+  conditions.set('gateway/head-stalled', isHeld, held)
   metrics.headStalled.set(Number(isHeld))
 }
 

@@ -109,7 +109,7 @@ test('replicas that disagree stall the head, which is logged once', async () => 
     await clock.advance(100)
   }
   assert.equal(head.served()?.position, 5)
-  assert.deepEqual(errors, ['the served head stands still though a later one is there'])
+  assert.deepEqual(errors, ['the served head is stalled although a newer head exists'])
 })
 
 test('a replica with several RPC threads counts once among the routable replicas', () => {

@@ -131,7 +131,7 @@ export class Knowledge {
     const cluster = entry.facts.record?.value.cluster
     if (cluster !== undefined && cluster !== (this.#cluster ??= cluster))
       return this.#refuse(entry, {
-        code: 'door/cluster',
+        code: 'handshake/cluster',
         why: `it belongs to cluster ${cluster}, but this member belongs to ${this.#cluster}`,
       })
     let merged = this.table.merge(entry, this.#clock.nowMs())

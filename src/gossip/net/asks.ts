@@ -41,7 +41,7 @@ export function createAsks(send: Send, clock: Clock) {
       const asked = waiting.get(frame.id)
       if (asked?.peer !== peer) return
       if (frame.kind === 'result') asked.resolve(frame.result)
-      else asked.reject(new Fault('member/refused', `${peer} rejected the request: ${frame.why}`))
+      else asked.reject(new Fault('member/rejected', `${peer} rejected the request: ${frame.why}`))
     },
     lost(peer: string, cause: unknown): void {
       for (const asked of waiting.values())

@@ -126,7 +126,8 @@ export class Overlay {
     } catch (thrown) {
       if (!(thrown instanceof Fault)) throw thrown
       const message = thrown.message.includes(address) ? thrown.message : `${address}: ${thrown.message}`
-      if (thrown.code.startsWith('door/')) this.#parts.onRefused(new Fault(thrown.code, message, { address }))
+      if (thrown.code.startsWith('handshake/'))
+        this.#parts.onRefused(new Fault(thrown.code, message, { address }))
       if (this.#ticksAlone >= QUIET_TICKS) this.#alone.met({ error: thrown.message })
     } finally {
       this.#calling.delete(address)

@@ -103,7 +103,7 @@ export class Witness {
   #answers(peer: string): Promise<boolean> {
     return this.#parts.ask(peer, { kind: 'scan', work: 'probe' }).then(
       () => true,
-      (thrown: unknown) => noAnswer(thrown) ?? faultCode(thrown) === 'member/refused',
+      (thrown: unknown) => noAnswer(thrown) ?? faultCode(thrown) === 'member/rejected',
     )
   }
 }

@@ -266,7 +266,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
         await reached.promise
         client.close()
         const reason = await aborted.promise
-        assert.ok(reason instanceof Fault && reason.code === 'net/client-gone')
+        assert.ok(reason instanceof Fault && reason.code === 'net/client-disconnected')
       },
     )
   }

@@ -12,7 +12,7 @@ export interface HttpServer {
   /**
    * Starts listening and passes each request to `handler`.
    *
-   * @throws Fault net/port-in-use, net/refused
+   * @throws Fault net/port-in-use, net/listen-failed
    */
   listen(
     options: {

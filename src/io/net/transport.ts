@@ -11,13 +11,13 @@ export interface Transport {
   /**
    * Listens on `host:port` (port 0 picks a free one) or `unix:PATH`.
    *
-   * @throws Fault net/port-in-use, net/refused
+   * @throws Fault net/port-in-use, net/listen-failed
    */
   listen(address: string, onConnection: (connection: Connection) => void): Promise<Listener>
   /**
    * Connects to `host:port` or `unix:PATH`.
    *
-   * @throws Fault net/unreachable, door/tls
+   * @throws Fault net/unreachable, handshake/tls
    */
   connect(address: string, options: { readonly timeoutMs: number }): Promise<Connection>
 }

@@ -163,7 +163,7 @@ export class LinkWriter {
 /**
  * Reads the fields of one link message in order.
  *
- * @throws Fault wire/link from any method, if the input is truncated or is not a valid encoding
+ * @throws Fault link/malformed from any method, if the input is truncated or is not a valid encoding
  */
 export class LinkReader {
   readonly #bytes: Uint8Array
@@ -287,6 +287,6 @@ export class LinkReader {
   }
 }
 
-export function malformed(what: string, cause?: unknown): Fault<'wire/link'> {
-  return new Fault('wire/link', `malformed link message, closing connection: ${what}`, {}, { cause })
+export function malformed(what: string, cause?: unknown): Fault<'link/malformed'> {
+  return new Fault('link/malformed', `malformed link message, closing connection: ${what}`, {}, { cause })
 }

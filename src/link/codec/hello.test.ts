@@ -25,13 +25,13 @@ test('encodeMember and decodeMember round-trip', () => {
   fc.assert(fc.property(member, (words) => assert.deepEqual(decodeMember(encodeMember(words)), words)))
 })
 
-test('decodeMember either decodes arbitrary bytes or throws wire/link', () => {
+test('decodeMember either decodes arbitrary bytes or throws link/malformed', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (wild) => {
       try {
         decodeMember(wild)
       } catch (thrown) {
-        assert(thrown instanceof Fault && thrown.code === 'wire/link', String(thrown))
+        assert(thrown instanceof Fault && thrown.code === 'link/malformed', String(thrown))
       }
     }),
   )

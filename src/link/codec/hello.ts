@@ -61,7 +61,7 @@ export function encodeMember(member: MemberWords): Uint8Array {
 /**
  * Decodes the member description of a handshake.
  *
- * @throws Fault wire/link
+ * @throws Fault link/malformed
  */
 export function decodeMember(bytes: Uint8Array): MemberWords {
   const reader = new LinkReader(bytes)

@@ -84,7 +84,7 @@ const change: fc.Arbitrary<HeadChange> = fc
   })
 const maybe = fc.option(u64, { nil: undefined })
 
-const codes = fc.option(fc.array(fc.constantFrom('store/disk-low', 'feed/away'), { minLength: 1 }), {
+const codes = fc.option(fc.array(fc.constantFrom('store/disk-low', 'feed/unreachable'), { minLength: 1 }), {
   nil: undefined,
 })
 
@@ -194,7 +194,7 @@ test('decoding rejects truncated messages and trailing bytes', () => {
   )
 })
 
-test('decoders either decode arbitrary bytes or throw wire/link', () => {
+test('decoders either decode arbitrary bytes or throw link/malformed', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), (wild) => {
       for (const decode of [decodeToCaller, decodeToPort])
@@ -331,7 +331,7 @@ test('ResponseCollector rejects a response that exceeds the buffer limit', () =>
 })
 
 function isLinkFault(thrown: unknown): boolean {
-  return thrown instanceof Fault && thrown.code === 'wire/link'
+  return thrown instanceof Fault && thrown.code === 'link/malformed'
 }
 
 test('streamAddress returns consecutive ports or numbered socket paths', () => {

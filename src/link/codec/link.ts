@@ -225,7 +225,7 @@ export function encodeToPort(message: ToPort, memo?: HeadMemo): Uint8Array {
 /**
  * Decodes a message from a caller. The body of a request is a view into `bytes`.
  *
- * @throws Fault wire/link
+ * @throws Fault link/malformed
  */
 export function decodeToPort(bytes: Uint8Array, memo?: HeadMemo): ToPort {
   const reader = new LinkReader(bytes)
@@ -299,7 +299,7 @@ const PIECE_ENVELOPE_BYTES = 10
 /**
  * Decodes a message from a server. The bytes of a piece are a view into `bytes`.
  *
- * @throws Fault wire/link
+ * @throws Fault link/malformed
  */
 export function decodeToCaller(bytes: Uint8Array): ToCaller {
   const reader = new LinkReader(bytes)

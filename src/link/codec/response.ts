@@ -109,7 +109,7 @@ function expectedBytes({ items }: LinkAnswer): number {
  * Decodes a complete response.
  *
  * @param keep copies an encoded item's bytes if `bytes` is borrowed
- * @throws Fault wire/link
+ * @throws Fault link/malformed
  */
 function decodeAnswer(bytes: Uint8Array, memo: BlockMemo, keep?: (bytes: Uint8Array) => Parts): LinkAnswer {
   const reader = new LinkReader(bytes)
@@ -158,7 +158,7 @@ export interface Begun {
  * Inspects the first of several pieces and returns the start of a stream, or undefined if the response should
  * be buffered.
  *
- * @throws Fault wire/link
+ * @throws Fault link/malformed
  */
 export function readBegun(bytes: Uint8Array, memo: BlockMemo): Begun | undefined {
   const reader = new LinkReader(bytes)
@@ -206,7 +206,7 @@ export interface AnswerCollector {
   /**
    * Adds a piece, copying any bytes that must be retained, and returns the response if it is now complete.
    *
-   * @throws Fault wire/link if the incomplete responses together exceed the buffer limit
+   * @throws Fault link/malformed if the incomplete responses together exceed the buffer limit
    */
   add(piece: Piece): LinkAnswer | undefined
   /** Returns true if an earlier piece of this response is buffered. */

@@ -129,7 +129,7 @@ export function askingState(exchange: Exchange): AskState {
 
 /**
  * Creates a byte-level exchange that decodes each request, calls its handler and encodes the response. A
- * request without a handler fails with Fault door/protocol.
+ * request without a handler fails with Fault handshake/protocol.
  */
 export function answeringState(handlers: StateHandlers): Exchange {
   return async (message) => {
@@ -138,7 +138,7 @@ export function answeringState(handlers: StateHandlers): Exchange {
     const handler = Object.hasOwn(handlers, name) ? handlers[name] : undefined
     if (handler === undefined)
       throw new Fault(
-        'door/protocol',
+        'handshake/protocol',
         `unsupported state request: this member serves only ${Object.keys(handlers).join(', ')}; check its address`,
       )
     const { request, response } = MESSAGES[name]

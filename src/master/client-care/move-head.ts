@@ -15,7 +15,7 @@ import type { EngineClient } from '#master/client/engine-client.ts'
 
 const NO_BLOCK = `0x${'00'.repeat(32)}`
 /** The name of this client care task in the log and in `drover maintain --status`. */
-export const WHAT = 'engine help'
+export const WHAT = 'engine catch-up'
 
 /**
  * Moves the client's head from `from` to `to` with `engine_forkchoiceUpdatedV3`.

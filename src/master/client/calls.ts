@@ -79,7 +79,7 @@ export function createCalls(
       if (response === undefined)
         asked.fail(
           new Fault(
-            'master/client-garbled',
+            'master/client-bad-response',
             `invalid JSON-RPC response from execution client: ${text.slice(0, 200)}`,
           ),
         )

@@ -13,7 +13,7 @@ export interface EngineClient {
   /**
    * Sends a call and resolves with its result or JSON-RPC error.
    *
-   * @throws Fault net/unreachable, net/timeout, net/response-too-large, master/client-garbled
+   * @throws Fault net/unreachable, net/timeout, net/response-too-large, master/client-bad-response
    */
   ask(method: string, params: readonly unknown[]): Promise<RpcOutcome>
 }
@@ -62,6 +62,6 @@ function outcomeOf(text: string): RpcOutcome {
     return error ? { error } : { result }
   } catch (cause) {
     const message = `invalid JSON-RPC response from Engine API: ${text.slice(0, 200)}`
-    throw new Fault('master/client-garbled', message, {}, { cause })
+    throw new Fault('master/client-bad-response', message, {}, { cause })
   }
 }

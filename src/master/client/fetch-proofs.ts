@@ -24,7 +24,7 @@ export interface FetchedProofs {
 /**
  * Fetches the trie nodes that prove `keys` at a block, without duplicates.
  *
- * @throws Fault master/client-garbled, and the errors of ExecutionClient.call
+ * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
  */
 export async function fetchProofs(
   client: ExecutionClient,
@@ -56,7 +56,7 @@ export async function fetchProofs(
 /**
  * Fetches the code of each address at a block.
  *
- * @throws Fault master/client-garbled, and the errors of ExecutionClient.call
+ * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
  */
 export async function fetchCodes(
   client: ExecutionClient,
@@ -88,6 +88,6 @@ export function decoded<T>(what: string, decode: () => T): T {
   } catch (cause) {
     if (!(cause instanceof Fault)) throw cause
     const message = `cannot decode state of ${what} from execution client: ${messageOf(cause)}`
-    throw new Fault('master/client-garbled', message, { what }, { cause })
+    throw new Fault('master/client-bad-response', message, { what }, { cause })
   }
 }

@@ -14,7 +14,7 @@ export type WitnessOutcome = { readonly witness: Witness } | { readonly error: R
 /**
  * Fetches the witness of a block, or the client's JSON-RPC error.
  *
- * @throws Fault master/client-garbled, and the errors of ExecutionClient.request
+ * @throws Fault master/client-bad-response, and the errors of ExecutionClient.request
  */
 export async function fetchWitness(client: ExecutionClient, hash: BlockHash): Promise<WitnessOutcome> {
   const outcome = await client.ask('debug_executionWitness', [hash]).catch((thrown) => {
@@ -29,6 +29,6 @@ export async function fetchWitness(client: ExecutionClient, hash: BlockHash): Pr
   } catch (cause) {
     if (!(cause instanceof Fault)) throw cause
     const message = `cannot decode witness of block ${hash} from execution client: ${messageOf(cause)}`
-    throw new Fault('master/client-garbled', message, { block: hash }, { cause })
+    throw new Fault('master/client-bad-response', message, { block: hash }, { cause })
   }
 }

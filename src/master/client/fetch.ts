@@ -15,7 +15,7 @@ import type { ExecutionClient } from './client.ts'
 /**
  * Fetches a full block, or returns undefined if the client does not have it.
  *
- * @throws Fault master/client-garbled, and the errors of ExecutionClient.call
+ * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
  */
 export async function fetchBlock(client: ExecutionClient, hash: BlockHash): Promise<Block | undefined> {
   const json = await client.call('eth_getBlockByHash', [hash, true])
@@ -76,7 +76,7 @@ export async function fetchHeaderAt(client: ExecutionClient, number: number): Pr
  * Fetches the header of block 0. geth prunes that block's body with the rest of its old history (EIP-4444),
  * and then serves only the header.
  *
- * @throws Fault master/client-error, master/client-garbled, and the errors of ExecutionClient.call
+ * @throws Fault master/client-error, master/client-bad-response, and the errors of ExecutionClient.call
  */
 export async function fetchGenesisHeader(client: ExecutionClient): Promise<Header> {
   let reason = 'is it still starting?'
@@ -110,6 +110,6 @@ function decode<T>(block: string, decoder: () => T): T {
   } catch (cause) {
     if (!(cause instanceof Fault)) throw cause
     const message = `cannot decode block ${block} from execution client: ${messageOf(cause)}`
-    throw new Fault('master/client-garbled', message, { block }, { cause })
+    throw new Fault('master/client-bad-response', message, { block }, { cause })
   }
 }

@@ -28,7 +28,7 @@ export interface HeadPoll {
 /**
  * Polls at least once, and then until `shouldContinue` returns false or the signal is aborted.
  *
- * @throws Fault master/client-garbled, and the errors of `call`
+ * @throws Fault master/client-bad-response, and the errors of `call`
  */
 export async function pollHeads(
   { call, onAnswer, onNews, goOn }: HeadPoll,
@@ -59,7 +59,7 @@ function blockNumber(result: unknown): number {
   const number = typeof result === 'string' ? Number(result) : Number.NaN
   if (Number.isSafeInteger(number)) return number
   throw new Fault(
-    'master/client-garbled',
+    'master/client-bad-response',
     `invalid block number from execution client: ${JSON.stringify(result)}`,
   )
 }

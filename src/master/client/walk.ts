@@ -83,7 +83,7 @@ export interface Walk {
   /**
    * Advances the local chain to `target`.
    *
-   * @throws Fault master/foreign-chain, replica/too-deep, and the errors of ExecutionClient.call
+   * @throws Fault master/foreign-chain, replica/reorg-too-deep, and the errors of ExecutionClient.call
    */
   advance(target: BlockRef, signal: AbortSignal): Promise<Advance>
   /** Resets the local head after the executor was reopened at this block. */

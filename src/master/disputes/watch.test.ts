@@ -34,7 +34,7 @@ test('watchAgreement reports missing votes, and reports a dispute even without i
   )
   await after(0, 'generation m1 agree=2', 'frame m1 1 0')
   assert.deepEqual(await after(4_000, 'head m1 1 checked=1 client=a'), [128])
-  assert.deepEqual(await after(2_000), [128, 'feed/unagreed'])
+  assert.deepEqual(await after(2_000), [128, 'feed/unconfirmed'])
   assert.deepEqual(await after(9_000, 'head m2 1 checked=1 client=b'), [129])
   assert.deepEqual(await after(6_000, 'head m3 1 checked=1:x client=c'), [0, 'feed/disputed'])
   assert.match(session.dispute?.text ?? '', /^m1 .* m3 .* block 1; cannot read both frames from the feed$/)

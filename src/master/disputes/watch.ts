@@ -86,6 +86,6 @@ function votesWatch({ conditions, parts: { clock } }: Session, { readBack, ownNu
     const isWaiting = trust.agree() > 1 && trust.dispute() === undefined && ownNumber() > head
     if (!isWaiting || head !== since.head) since = { head, ms: clock.nowMs() }
     const isLong = clock.nowMs() - since.ms > masterLimits.quorumTimeoutMs.value
-    conditions.set('feed/unagreed', isLong, { head, agree: trust.agree() })
+    conditions.set('feed/unconfirmed', isLong, { head, agree: trust.agree() })
   }
 }

@@ -40,13 +40,13 @@ export class RecentChain {
   /**
    * Drops the blocks above `number`.
    *
-   * @throws Fault replica/too-deep if that block is no longer retained
+   * @throws Fault replica/reorg-too-deep if that block is no longer retained
    */
   undoTo(number: number): void {
     const place = this.#placeOf(number)
     if (place < 0)
       throw new Fault(
-        'replica/too-deep',
+        'replica/reorg-too-deep',
         `cannot undo to block ${number}: only ${BLOCKS_MAX} blocks up to the local head ${describeBlock(this.head)} are retained`,
         { number, head: this.head.number },
       )

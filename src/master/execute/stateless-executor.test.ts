@@ -95,7 +95,7 @@ test('the stateless executor verifies blocks, undoes them and applies frames of 
   )
   assert.deepEqual(await executor.ask('apply', second), {})
   assert.deepEqual(await frameOf(executor, chain.blocks[2]), last)
-  await assert.rejects(executor.ask('undoTo', { number: -1 }), { code: 'replica/too-deep' })
+  await assert.rejects(executor.ask('undoTo', { number: -1 }), { code: 'replica/reorg-too-deep' })
 })
 
 test('the stateless executor stays at the parent of a rejected block', async () => {

@@ -151,7 +151,7 @@ test('FeedIndex handles 200,000 blocks that are finalized in one step, as in an 
     const named = { block: ref(number), parent: hash(number - 1), level: 'receipts' } as const
     const frame = { ...named, producer: 'm1', frameDigest: base.hash, deltaHash: base.hash }
     const part = { ...frame, kind: 'framePart', index: 0, count: 1, bytes: new Uint8Array() } as const
-    index.take(number, { ...by, body: part }, [{ kind: 'frameWhole', frame }], here, 0)
+    index.take(number, { ...by, body: part }, [{ kind: 'frameComplete', frame }], here, 0)
   }
   const head = ref(200_000)
   const event = { kind: 'headEvent', head, checked: [], finalized: head } as const

@@ -94,7 +94,7 @@ export class FeedIndex {
         const both = [this.#near.get(effect.alarm.block.hash)?.position, this.#begins.get(producer)]
         this.#disputed = body.kind === 'framePart' ? both.flatMap((begins) => begins ?? []) : []
       }
-      if (effect.kind !== 'frameWhole') continue
+      if (effect.kind !== 'frameComplete') continue
       const { block, parent } = effect.frame
       const begins = this.#begins.get(effect.frame.producer)
       assert(begins !== undefined, 'a complete frame has a first part')

@@ -148,7 +148,7 @@ export async function openFeedLink(
         return signal.throwIfAborted()
       } catch (thrown) {
         if (!isTransient(thrown)) throw thrown
-        parts.conditions.set('feed/away', true, { reason: messageOf(thrown) })
+        parts.conditions.set('feed/unreachable', true, { reason: messageOf(thrown) })
       }
       await parts.clock.sleep(pauseMs * (0.75 + parts.random.unit() / 2), signal)
     }
@@ -180,7 +180,7 @@ export async function openFeedLink(
     await discard(current)
     throw thrown
   }
-  parts.conditions.set('feed/away', false)
+  parts.conditions.set('feed/unreachable', false)
   assert(identity !== undefined, 'an opened feed has an identity')
   return {
     identity,
@@ -189,12 +189,12 @@ export async function openFeedLink(
       refuseWhileRecovering()
       try {
         const positions = await log().append(records)
-        parts.conditions.set('feed/away', false)
+        parts.conditions.set('feed/unreachable', false)
         return positions.at(-1) ?? next
       } catch (thrown) {
         // A host that rejects appends still accepts connections, so the condition lasts until an append
         // succeeds.
-        if (isTransient(thrown)) parts.conditions.set('feed/away', true, { reason: messageOf(thrown) })
+        if (isTransient(thrown)) parts.conditions.set('feed/unreachable', true, { reason: messageOf(thrown) })
         throw thrown
       }
     },

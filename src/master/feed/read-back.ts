@@ -35,7 +35,7 @@ const CHECKPOINT_BLOCKS_MAX = 65_536
 
 /** Head decisions to retain: the newest, and the earlier ones that a status message lists with it. */
 const DECISIONS_KEPT = PASSED_HEADS_MAX + 1
-const DECISIONS: readonly FeedEffect['kind'][] = ['headMoved', 'marksMoved', 'rebased']
+const DECISIONS: readonly FeedEffect['kind'][] = ['headMoved', 'finalityMoved', 'rebased']
 
 /** The current maintenance leases according to the feed. */
 export interface LeaseBook {
@@ -235,7 +235,10 @@ export function createReadBack(
       const effects = machine.step(position, record)
       for (const effect of effects) {
         if (effect.kind === 'alarm') told.onAlarm(effect.alarm)
-        if (effect.kind === 'headMoved' || (effect.kind === 'frameWhole' && isFilling(effect.frame.producer)))
+        if (
+          effect.kind === 'headMoved' ||
+          (effect.kind === 'frameComplete' && isFilling(effect.frame.producer))
+        )
           progress++
         if (effect.kind === 'fenced') {
           frames.keepOnly(canonical())

@@ -44,7 +44,7 @@ export interface MasterLinkParts {
 /**
  * Spawns a task in `scope` that listens for gateways once the master has joined its feed.
  *
- * @throws Fault door/open if it would listen on a non-local address without a secret
+ * @throws Fault handshake/secret-required if it would listen on a non-local address without a secret
  */
 export function startMasterLink(options: MasterLinkOptions, parts: MasterLinkParts, scope: Scope): void {
   refuseOpen(options.link, options.secret)

@@ -155,7 +155,7 @@ test(
       const imports = createImports(parseGenesis(JSON.stringify(other)))
       assert.match(
         await refusalOf(imports.take(blocks[0] as Uint8Array)),
-        /^import\/refused: block 1 .*: parentHash: /,
+        /^import\/rejected: block 1 .*: parentHash: /,
         address,
       )
     }

@@ -54,7 +54,7 @@ export interface ImportParts {
  * Imports the file's blocks above `start`. Resolves with the new head once they are all in the store and on
  * the feed.
  *
- * @throws Fault import/malformed, import/refused, import/other-chain, import/gap, and the errors of the
+ * @throws Fault import/malformed, import/rejected, import/chain-mismatch, import/gap, and the errors of the
  *   executor and the feed
  */
 export async function importChain(
@@ -149,7 +149,7 @@ function passesOver(header: Header, start: BlockRef, genesis: Genesis): boolean 
   const hash = header.number === start.number ? start.hash : own
   if (hash !== undefined && hash !== header.hash)
     throw new Fault(
-      'import/other-chain',
+      'import/chain-mismatch',
       `block ${describeBlock(header)} in the file does not match the known block ${hash}`,
       { number: header.number, file: header.hash, known: hash },
     )
@@ -171,7 +171,7 @@ function withSenders(read: SenderlessBlock, senders: Uint8Array | undefined): Bl
 
 function refused(block: BlockRef, { field, expected, computed }: Difference): Fault {
   return new Fault(
-    'import/refused',
+    'import/rejected',
     `block ${describeBlock(block)} is not valid: ${field}: the file has ${expected}, computed ${computed}`,
     { number: block.number, hash: block.hash, field, expected, computed },
   )

@@ -117,7 +117,7 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
   const alone = new Set<bigint>()
   const alarms = new Map<bigint, Timer>()
   const tooLong = new Set<bigint>()
-  const tellLong = (): void => session.conditions.set('maintenance/long', tooLong.size > 0)
+  const tellLong = (): void => session.conditions.set('maintenance/overdue', tooLong.size > 0)
   let held: bigint | undefined
   let heardMs: number | undefined
   let unheard: Timer | undefined

@@ -5,7 +5,7 @@
  */
 import type { Fields, Logger } from '#io/logger.ts'
 
-export type AidName = 'flush control' | 'peering' | 'engine help'
+export type AidName = 'flush control' | 'peering' | 'engine catch-up'
 
 export interface Aid {
   readonly what: AidName

@@ -133,7 +133,7 @@ const CLIENT_TROUBLE: ReadonlySet<string> = new Set([
   'master/client-timeout',
   'master/client-busy',
   'master/client-error',
-  'master/client-garbled',
+  'master/client-bad-response',
   'master/no-replica',
   'net/unreachable',
   'net/timeout',

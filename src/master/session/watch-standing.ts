@@ -29,14 +29,15 @@ export async function watchStanding(session: Session, signal: AbortSignal): Prom
     session.heardMs = Math.min(clock.nowMs(), session.heardMs + lateMs)
     levelMs += lateMs
     const reason = client.whyLost?.()
-    conditions.set('master/client-away', !client.connected(), reason === undefined ? {} : { reason })
+    conditions.set('master/client-unreachable', !client.connected(), reason === undefined ? {} : { reason })
     const behind = session.phase === 'serving' ? (session.clusterHead() ?? 0) - clientNumber(session) : 0
     if (behind <= BEHIND_BLOCKS_MAX) levelMs = clock.nowMs()
     const isBehind = clock.nowMs() - levelMs > BEHIND_MS_MAX
     conditions.set('master/client-behind', isBehind, { blocks: behind })
     // No records arrive before the feed is connected or while it is unreachable. Do not also report it as
     // silent.
-    if (session.clusterHead() === undefined || conditions.has('feed/away')) session.heardMs = clock.nowMs()
+    if (session.clusterHead() === undefined || conditions.has('feed/unreachable'))
+      session.heardMs = clock.nowMs()
     conditions.set('feed/silent', clock.nowMs() - session.heardMs > SILENT_MS_MAX)
   }
 }

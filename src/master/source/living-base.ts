@@ -37,7 +37,7 @@ export interface LivingChain {
 /**
  * Chooses a start block and builds the generation record of an attached feed.
  *
- * @throws Fault master/client-garbled if the client's chain changes meanwhile, and the errors of
+ * @throws Fault master/client-bad-response if the client's chain changes meanwhile, and the errors of
  *   ExecutionClient.call
  */
 export async function newLivingFeed(
@@ -127,7 +127,7 @@ async function fetchHashesBelow(client: ExecutionClient, base: Header, max: numb
 /** Creates a fault that makes the caller retry. */
 function changed(what: string): Fault {
   return new Fault(
-    'master/client-garbled',
+    'master/client-bad-response',
     `the execution client's chain is temporarily inconsistent: ${what}`,
   )
 }

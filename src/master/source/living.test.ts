@@ -143,7 +143,7 @@ test('newFeed fails with a retryable error if the chain changes while its hashes
   const client = living({ head: 100 })
   const { newFeed: begin } = await client.identify()
   client.headers[20] = createChainBuilder({ number: 20 }).genesis.header
-  await assert.rejects(begin(), { code: 'master/client-garbled', message: /block 20 is not the parent/ })
+  await assert.rejects(begin(), { code: 'master/client-bad-response', message: /block 20 is not the parent/ })
 })
 
 test('identify names the remedy if the client serves no state or no chain config', async () => {

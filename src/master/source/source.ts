@@ -56,7 +56,7 @@ export interface KnownChain {
    * Fetches a block with everything needed to execute it.
    *
    * @returns undefined if the client does not have the block, or `gap` if it has pruned the parent state
-   * @throws Fault master/client-garbled, and the errors of ExecutionClient.call
+   * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
    */
   fetch(hash: BlockHash): Promise<ToExecute | 'gap' | undefined>
   /**

@@ -237,9 +237,9 @@ test('the store check detects corrupt synced state and rejects an incomplete syn
 test('the state server rejects malformed requests with a Fault', async () => {
   const { ask } = new Replica(new World(0)).start()
   const wrong = new Uint8Array(600)
-  await assert.rejects(ask('range', { from: wrong }), { code: 'copy/malformed' })
-  await assert.rejects(ask('rows', { from: wrong }), { code: 'copy/malformed' })
-  await assert.rejects(ask('codes', { hashes: [wrong] }), { code: 'copy/malformed' })
+  await assert.rejects(ask('range', { from: wrong }), { code: 'state-sync/malformed' })
+  await assert.rejects(ask('rows', { from: wrong }), { code: 'state-sync/malformed' })
+  await assert.rejects(ask('codes', { hashes: [wrong] }), { code: 'state-sync/malformed' })
   await assert.rejects(ask('enode', {}), /check its address/)
 })
 
@@ -344,7 +344,7 @@ class Replica {
       log: { ...silent, warn: (message: string) => void this.warnings.push(message) },
       onStalled: (reason: string | undefined) => (this.stalled = reason),
       requireRoom: () => {
-        if (!this.#world.hasRoom) throw new Fault('copy/disk-low', 'disk is full')
+        if (!this.#world.hasRoom) throw new Fault('state-sync/disk-low', 'disk is full')
       },
     }
     void runCopier({ joinEveryMs: BLOCK_MS }, parts, signal).catch((thrown: unknown) => {

@@ -105,7 +105,7 @@ export async function runCopier(
 
 /**
  * Returns the sync cursor that is valid for the store. Discards synced state that can never become valid.
- * @throws Fault copy/not-ready
+ * @throws Fault state-sync/not-ready
  */
 function fittingMark({ store, copy, log }: CopierParts): CopyMark {
   const { fitting, first, head } = inSnapshot(store, (snapshot) => {
@@ -180,7 +180,7 @@ async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): P
     const codes = given.filter((code) => wanted.delete(toHex(keccak256(code))))
     if (codes.length === 0)
       throw new Fault(
-        'copy/no-code',
+        'state-sync/no-code',
         `${source.name} did not return the bytecode with hash ${wanted.keys().next().value}`,
       )
     addCodes(copy, codes)

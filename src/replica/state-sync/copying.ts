@@ -22,11 +22,11 @@ const LOOK_EVERY_MS = 250
 
 export interface CopyingParts extends Omit<CopierParts & SourceParts, 'store' | 'sources' | 'onStalled'> {
   readonly board: Board
-  readonly condition: LabelledGauge<{ code: ['copy/stalled'] }>
+  readonly condition: LabelledGauge<{ code: ['state-sync/stalled'] }>
   /** Opens the store, which reads the synced state from `copy`. Called once the applier has caught up. */
   readonly openStore: () => Store
   /**
-   * Starts the fetcher of snapshot chunks, which shares the `copy/stalled` condition. Returns its handlers
+   * Starts the fetcher of snapshot chunks, which shares the `state-sync/stalled` condition. Returns its handlers
    * for requests from other members.
    */
   readonly keepChunks?: (onStalled: CopierParts['onStalled']) => StateHandlers
@@ -44,7 +44,7 @@ export function startCopying(
   scope: Scope,
 ): Exchange {
   const { board, clock, log } = parts
-  const conditions = createConditions(['copy/stalled'], {
+  const conditions = createConditions(['state-sync/stalled'], {
     log,
     gauge: parts.condition,
     changed: board.setCopyConditions,
@@ -52,7 +52,7 @@ export function startCopying(
   const reasons: Record<string, string | undefined> = {}
   const stalls = (who: string) => (reason: string | undefined) => {
     reasons[who] = reason
-    conditions.set('copy/stalled', Object.values(reasons).some(Boolean), { reason })
+    conditions.set('state-sync/stalled', Object.values(reasons).some(Boolean), { reason })
   }
   let opened: Store | undefined
   scope.spawn('state sync', async (signal) => {

@@ -47,7 +47,7 @@ export function memberSource(name: string, ask: AskState, parts: Parts): Source 
         return (await ask('slotCount', { account })).slots
       } catch (thrown) {
         // The other replica still copies.
-        if (faultCode(thrown) === 'door/refused-request' || faultCode(thrown) === 'copy/not-now')
+        if (faultCode(thrown) === 'net/request-rejected' || faultCode(thrown) === 'state-sync/not-ready')
           return undefined
         throw thrown
       }
@@ -67,7 +67,7 @@ async function fillOverlay(
     if (first > since.number) throw notNow('source replica has reset its store')
     requireApplied(store, readAt)
     if (next.length > SLOT_KEY_BYTES)
-      throw new Fault('copy/malformed', 'response contains a key that is too long')
+      throw new Fault('state-sync/malformed', 'response contains a key that is too long')
     preparing()
     copy.write((tx) => {
       putOverlay(tx, rows)

@@ -136,7 +136,7 @@ function inTurn(
 /**
  * Creates a function that fetches a join point that the feed still covers. It tries the replicas from
  * `--state-from` or gossip in order, and then this replica's own state sync thread. That function throws
- * Fault copy/no-source if none has one.
+ * Fault state-sync/no-source if none has one.
  */
 export function joinPointFetcher(
   options: Caller & Pick<CopyOptions, 'stateFrom'>,
@@ -194,7 +194,7 @@ async function callMember(
 
 /**
  * Tries the candidates in order and returns the first result.
- * @throws Fault copy/no-source with the reason why each one failed
+ * @throws Fault state-sync/no-source with the reason why each one failed
  */
 async function firstAnswer<P, T>(places: readonly P[], ask: (place: P) => Promise<T>): Promise<T> {
   const reasons: string[] = []
@@ -206,5 +206,5 @@ async function firstAnswer<P, T>(places: readonly P[], ask: (place: P) => Promis
       reasons.push(thrown.message)
     }
   }
-  throw new Fault('copy/no-source', reasons.join('; '))
+  throw new Fault('state-sync/no-source', reasons.join('; '))
 }

@@ -12,7 +12,7 @@ import { inSnapshot, type Store } from '#store/store.ts'
 
 /**
  * Runs `read` on a store snapshot for which the synced state is valid.
- * @throws Fault copy/not-ready during a multi-transaction commit, or if the synced state belongs to another
+ * @throws Fault state-sync/not-ready during a multi-transaction commit, or if the synced state belongs to another
  *   chain
  */
 export function withCopy<T>(
@@ -33,7 +33,7 @@ export function withCopy<T>(
 /**
  * Checks that values read at `block` may be added to the synced state: the block must be on the same chain as
  * all blocks read before.
- * @throws Fault copy/not-ready
+ * @throws Fault state-sync/not-ready
  */
 export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef): void {
   withCopy(store, ({ hashAt }, { since }) => {
@@ -55,6 +55,6 @@ export function trustIn(
   return { revision, voidFrom, isInDoubt: voidFrom !== undefined || dispute !== undefined }
 }
 
-export function notNow(why: string): Fault<'copy/not-now'> {
-  return new Fault('copy/not-now', why)
+export function notNow(why: string): Fault<'state-sync/not-ready'> {
+  return new Fault('state-sync/not-ready', why)
 }

@@ -11,14 +11,14 @@ export const REPLICA_CONDITIONS = [
   'replica/behind',
   'replica/catching-up',
   'feed/disputed',
-  'feed/away',
+  'feed/unreachable',
   'feed/silent',
-  'feed/short',
+  'feed/low-retention',
   'fork/stopped',
   'fork/passed',
   'fork/ahead',
   'chain/stalled',
-  'copy/stalled',
+  'state-sync/stalled',
 ] as const satisfies readonly ConditionCode[]
 export type ReplicaCondition = (typeof REPLICA_CONDITIONS)[number]
 

@@ -18,11 +18,11 @@ export function createAtomicChecker({ world }: CheckerParts): Checker {
         if (item === undefined || 'error' in item || item.result === null) continue
         if (question.kind === 'blockNumber' && Number(item.result) !== block.number)
           torn(`eth_blockNumber is ${Number(item.result)}`)
-        if (question.kind !== 'latest' && question.kind !== 'mark') continue
+        if (question.kind !== 'latest' && question.kind !== 'blockTag') continue
         const { number, hash } = item.result as { number: string; hash: string }
         if (question.kind === 'latest' && hash !== block.hash)
           torn(`latest is block ${Number(number)} ${hash}`)
-        if (question.kind === 'mark' && placed({ hash }, block) === undefined)
+        if (question.kind === 'blockTag' && placed({ hash }, block) === undefined)
           torn(`${question.tag} is block ${Number(number)} ${hash}, which is not on its chain`)
       }
     },

@@ -97,7 +97,7 @@ function mayBeRefused(
     }
     case 'logs':
       return placed({ hash: question.hash }, bound) === undefined
-    case 'mark':
+    case 'blockTag':
     case 'pending':
       return true
     default:

@@ -88,7 +88,7 @@ function markOf(
   { exchange, items }: BoundAnswer,
   tag: 'safe' | 'finalized',
 ): { readonly number: number; readonly hash: string } | undefined {
-  const i = exchange.questions.findIndex((question) => question.kind === 'mark' && question.tag === tag)
+  const i = exchange.questions.findIndex((question) => question.kind === 'blockTag' && question.tag === tag)
   const item: Item | undefined = items[i]
   if (item === undefined || 'error' in item || item.result === null) return undefined
   const { number, hash } = item.result as { number: string; hash: string }

@@ -210,6 +210,9 @@ export class ControlCluster {
     if (random.chance(0.3)) return random.chance(0.7) ? { kind: 'transfer', to: id } : { kind: 'snapshot' }
     const added = this.machines.length < IDS_MAX && random.chance(0.5) ? [this.addMachine()] : []
     const moved: SeatWish = { id, as: random.pick(['removed', 'removed', 'learner', 'voter']) }
-    return { kind: 'seat', seats: added.length > 0 && random.chance(0.4) ? added : [...added, moved] }
+    return {
+      kind: 'changeMembers',
+      seats: added.length > 0 && random.chance(0.4) ? added : [...added, moved],
+    }
   }
 }

@@ -178,7 +178,7 @@ function networkFaults({ world, network, cluster }: Parts): Effects {
       world.trace.line('network', `isolates ${alone.name}`)
       for (const other of cluster.processes) if (other !== alone) cutFor(random, alone, other)
     },
-    storeAway(random) {
+    storeUnreachable(random) {
       if (cluster.gateways.length === 1) return
       const { name } = random.pick(cluster.gateways)
       world.trace.line('network', `partitions ${name} from the control store`)

@@ -8,7 +8,7 @@ import type { Prng } from '#lib/prng.ts'
 export const FAULTS = [
   'kill', 'stop', 'killAtCommit', 'powerLoss', 'pause', 'breakConnection', 'partition', 'isolate', 'slowNetwork', 'slowDisk', 'fullDisk',
   'failingDisk', 'fullStore', 'clockRate', 'clockJump', 'clientRestart', 'clientSlow', 'clientSilent', 'reorg', 'split',
-  'gatewayRestart', 'replicaLags', 'killInSwitch', 'sleep', 'wrongReplica', 'stall', 'storeAway',
+  'gatewayRestart', 'replicaLags', 'killInSwitch', 'sleep', 'wrongReplica', 'stall', 'storeUnreachable',
 ] as const // biome-ignore format: one table
 export type Fault = (typeof FAULTS)[number]
 
@@ -63,7 +63,7 @@ const OFTEN: Probabilities = {
   sleep: 0.06,
   wrongReplica: 0.05,
   stall: 0.05,
-  storeAway: 0.04,
+  storeUnreachable: 0.04,
 }
 
 const NAMED: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readonly Fault[]>> = {

@@ -164,7 +164,7 @@ test('a resumed gateway requests a read lease before falling back to its own hea
   const answer = stage.ask(second)
   second.process.resume()
   assert.deepEqual(await done(answer), stage.shown)
-  assert.doesNotMatch(world.trace.lines().join(), /gateway\/no-grant/)
+  assert.doesNotMatch(world.trace.lines().join(), /gateway\/no-lease/)
 })
 
 test('a feed switch waits for the target feed to reach the served head, and survives a restart of all gateways', async () => {

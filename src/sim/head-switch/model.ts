@@ -184,7 +184,7 @@ function addOfCoordinator(model: Model, at: InTerm, add: Add): void {
   // feed.
   const known = Math.max(
     view.ready?.position ?? -1,
-    view.phase.kind === 'taking' ? -1 : view.phase.served.position,
+    view.phase.kind === 'takeover' ? -1 : view.phase.served.position,
   )
   for (let index = known + 1; index <= Math.min(model.feedEnd + 1, bounds.heads); index++)
     add(actor, `sees head ${index}`, (next) => {

@@ -30,7 +30,7 @@ export function atRest(cluster: Cluster, consensus: Consensus): string | undefin
 
 function gatewayAtRest(cluster: Cluster, place: number, hash: string): string | undefined {
   const status = cluster.runningGateway(place)?.status()
-  if (status?.conditions.includes('gateway/no-grant')) return 'the gateway has no read lease'
+  if (status?.conditions.includes('gateway/no-lease')) return 'the gateway has no read lease'
   if (status?.head?.hash !== hash) return `the gateway serves block ${status?.head?.number ?? 'none'}`
   if (status.replicas.some(({ routable }) => !routable)) return 'the gateway does not route to every replica'
   const unlinked = status.masters.find(({ client }, i) => client === 'unlinked' && i !== cluster.lying?.liar)

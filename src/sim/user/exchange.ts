@@ -9,7 +9,7 @@ export type Place = 'latest' | number | { readonly hash: string }
 export type Question =
   | { readonly kind: 'blockNumber' }
   | { readonly kind: 'latest' }
-  | { readonly kind: 'mark'; readonly tag: 'safe' | 'finalized' }
+  | { readonly kind: 'blockTag'; readonly tag: 'safe' | 'finalized' }
   | { readonly kind: 'balance'; readonly address: string; readonly place: Place }
   | { readonly kind: 'nonce'; readonly address: string; readonly place: Place }
   | { readonly kind: 'slot'; readonly slot: number; readonly place: Place }
@@ -68,7 +68,7 @@ function callOf(question: Question): [method: string, params: readonly unknown[]
       return ['eth_blockNumber', []]
     case 'latest':
       return ['eth_getBlockByNumber', ['latest', false]]
-    case 'mark':
+    case 'blockTag':
       return ['eth_getBlockByNumber', [question.tag, false]]
     case 'balance':
       return ['eth_getBalance', [question.address, placeText(question.place)]]

@@ -87,7 +87,8 @@ function draw(random: Prng, shown: readonly BuiltBlock[], newest: BuiltBlock): Q
         ? { kind: 'slot', slot: random.between(1, 6), place }
         : { kind: 'nonce', address: account(), place }
   questions.push(stateAt('latest'))
-  if (random.chance(0.3)) questions.push({ kind: 'mark', tag: 'finalized' }, { kind: 'mark', tag: 'safe' })
+  if (random.chance(0.3))
+    questions.push({ kind: 'blockTag', tag: 'finalized' }, { kind: 'blockTag', tag: 'safe' })
   const [sent] = newest.block.transactions
   if (sent !== undefined && random.chance(0.2))
     questions.push({ kind: random.pick(['receipt', 'transaction'] as const), transaction: toHex(sent.hash) })

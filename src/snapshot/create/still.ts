@@ -76,7 +76,7 @@ export function trustIn(view: Snapshot) {
 
 /** Creates the Fault snapshot/not-ready, which reports why no snapshot can be taken at the moment. */
 export function notNow(why: string): Fault {
-  return new Fault('snapshot/not-now', `cannot take a snapshot now: ${why}`)
+  return new Fault('snapshot/not-ready', `cannot take a snapshot now: ${why}`)
 }
 
 /** Creates the Fault snapshot/moved, which reports that the store changed under a snapshot in progress. */

@@ -49,7 +49,7 @@ export function isTrueFor({ since, readAt }: CopyMark, chain: StoreChain): boole
 /**
  * Reads the state sync marker, or returns undefined if state sync has not started.
  *
- * @throws Fault copy/format if this release cannot read the format
+ * @throws Fault state-sync/format if this release cannot read the format
  */
 export function readMark(tx: Pick<ReadTx, 'get'>): CopyMark | undefined {
   const row = tx.get('meta', MARK_KEY)
@@ -58,7 +58,7 @@ export function readMark(tx: Pick<ReadTx, 'get'>): CopyMark | undefined {
   const format = from.u8()
   if (format !== FORMAT)
     throw new Fault(
-      'copy/format',
+      'state-sync/format',
       `synced state has unsupported format ${format} (this release reads ${FORMAT}): run the release that wrote it, or remove the \`copy\` directory`,
     )
   const block = (): BlockRef => ({ number: from.u32(), hash: toHex(from.raw(32)) as BlockHash })

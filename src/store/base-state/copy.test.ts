@@ -88,13 +88,13 @@ test('decodeRange rejects a page that is truncated, unsorted or extends past its
     { packs, to: keyOf(ENTRIES[0] as Entry) },
     { packs, to: Uint8Array.of(0xff) },
   ]
-  for (const page of wrong) assert.throws(() => rangeIn(page, FIRST_KEY), { code: 'copy/malformed' })
+  for (const page of wrong) assert.throws(() => rangeIn(page, FIRST_KEY), { code: 'state-sync/malformed' })
 })
 
 test('readSyncMarker rejects the format of a later release instead of dropping the data', () => {
   const kv = memoryKeyValue()
   kv.write((tx) => tx.put('meta', MARK_KEY, Uint8Array.of(2)))
-  assert.throws(() => reading(kv, readMark), { code: 'copy/format' })
+  assert.throws(() => reading(kv, readMark), { code: 'state-sync/format' })
 })
 
 test('putOverlay rejects a row whose key or value has the wrong length', () => {
@@ -102,7 +102,9 @@ test('putOverlay rejects a row whose key or value has the wrong length', () => {
     { key: FIRST_ROW, value: new Uint8Array(74) },
     { key: FIRST_KEY, value: NOTHING },
   ])
-    assert.throws(() => memoryKeyValue().write((tx) => putOverlay(tx, [row])), { code: 'copy/malformed' })
+    assert.throws(() => memoryKeyValue().write((tx) => putOverlay(tx, [row])), {
+      code: 'state-sync/malformed',
+    })
 })
 
 test('estimateSlotCount approximates the size of a contract from its packs', () => {

@@ -139,14 +139,14 @@ export function copiedPacks(
 /**
  * Decodes packs into the range of entries that starts at `from`.
  *
- * @throws Fault copy/malformed if a pack is malformed or the keys do not ascend
+ * @throws Fault state-sync/malformed if a pack is malformed or the keys do not ascend
  */
 export function rangeIn({ packs, to }: Packed, from: Uint8Array): Range {
   const [first, end] = [splitKey(from), splitKey(to)]
   const entries = unpack(packs).filter((entry) => compareEntries(entry, first) >= 0)
   const ascends = entries.every((entry, i) => compareEntries(entry, entries[i + 1] ?? end) < 0)
   if (!ascends || compareBytes(from, to) >= 0 || !isKey(to))
-    throw new Fault('copy/malformed', 'invalid state sync range: keys are not in ascending order')
+    throw new Fault('state-sync/malformed', 'invalid state sync range: keys are not in ascending order')
   return { from, to, entries }
 }
 

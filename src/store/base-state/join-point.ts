@@ -47,7 +47,7 @@ export interface JoinPoint extends Required<LivingStart> {
 /**
  * Fetches a join point at or after the feed's first position from another member.
  *
- * @throws Fault copy/no-source
+ * @throws Fault state-sync/no-source
  */
 export type FetchJoinPoint = (feedFirst: number, signal: AbortSignal) => Promise<JoinPoint>
 

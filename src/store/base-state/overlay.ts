@@ -78,14 +78,14 @@ export function valueIn(state: StateView, tagged: Uint8Array): Uint8Array {
 /**
  * Writes rows with tagged plain keys to the overlay table, under their hashed keys.
  *
- * @throws Fault copy/malformed if a key or value has the wrong length
+ * @throws Fault state-sync/malformed if a key or value has the wrong length
  */
 export function putOverlay(tx: WriteTx, rows: readonly Row[]): void {
   for (const { key, value } of rows) {
     const [keyBytes, valueBytesMax] =
       key[0] === Tag.slot ? [SLOT_KEY_BYTES, 32] : [ACCOUNT_KEY_BYTES, ACCOUNT_VALUE_BYTES_MAX]
     if (key.length !== keyBytes || value.length > valueBytesMax)
-      throw new Fault('copy/malformed', 'invalid state change: account or slot has the wrong length')
+      throw new Fault('state-sync/malformed', 'invalid state change: account or slot has the wrong length')
     const account = keccak256(key.subarray(1, ACCOUNT_KEY_BYTES))
     const slot = key[0] === Tag.slot ? keccak256(key.subarray(ACCOUNT_KEY_BYTES)) : NO_SLOT
     tx.put(OVERLAY, keyOf({ account, slot }), value)

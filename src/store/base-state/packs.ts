@@ -55,7 +55,7 @@ export function pack(
 /**
  * Decodes one or several consecutive packs. The entries are views of `bytes`.
  *
- * @throws Fault copy/malformed
+ * @throws Fault state-sync/malformed
  */
 export function unpack(bytes: Uint8Array): Entry[] {
   const entries: Entry[] = []
@@ -67,7 +67,7 @@ export function unpack(bytes: Uint8Array): Entry[] {
     at += VALUE_AT + length
     if (isAccount) account = hash
     if (account === undefined || at > bytes.length || length > (isAccount ? ACCOUNT_VALUE_BYTES_MAX : 32))
-      throw new Fault('copy/malformed', 'cannot decode state sync pack')
+      throw new Fault('state-sync/malformed', 'cannot decode state sync pack')
     if (length > 0)
       entries.push({ account, slot: isAccount ? NO_SLOT : hash, value: bytes.subarray(at - length, at) })
   }

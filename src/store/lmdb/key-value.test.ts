@@ -66,7 +66,7 @@ test('openLmdb in reader mode does not create a missing store', () => {
   const path = join(directory, 'nothing')
   assert.equal(
     code(() => openLmdb({ path, mode: 'reader', durable: false })),
-    'store/absent',
+    'store/not-found',
   )
 })
 
@@ -87,7 +87,7 @@ test('openLmdb rejects a second writer until the first has closed the store', as
   const first = openLmdb({ path, mode: 'writer', durable: false })
   assert.equal(
     code(() => openLmdb({ path, mode: 'writer', durable: false })),
-    'store/held',
+    'store/locked',
   )
   await first.close()
   await openLmdb({ path, mode: 'writer', durable: false }).close()

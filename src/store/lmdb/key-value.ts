@@ -71,7 +71,7 @@ const DAMAGED: ReadonlySet<unknown> = new Set([-30_797, -30_796, -30_795, -30_79
  * Opens an LMDB database as a `KeyValue`. A writer creates the directory if needed and locks it, whereas a
  * reader requires an existing store.
  *
- * @throws Fault store/not-a-directory, store/not-writable, store/absent, store/held, store/disk-low,
+ * @throws Fault store/not-a-directory, store/not-writable, store/not-found, store/locked, store/disk-low,
  *   store/damaged, store/unclean
  */
 export function openLmdb(options: LmdbOptions): LmdbKeyValue {
@@ -89,7 +89,7 @@ function prepareWriter(path: string): () => void {
     mkdirSync(path, { recursive: true })
     accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK)
     if (existsSync(dataFile(path))) accessSync(dataFile(path), constants.R_OK | constants.W_OK)
-    return lockFolder(path, { code: 'store/held', what: 'store' })
+    return lockFolder(path, { code: 'store/locked', what: 'store' })
   } catch (cause) {
     throw describe(path, cause)
   }
@@ -98,7 +98,7 @@ function prepareWriter(path: string): () => void {
 function prepareReader(path: string): () => void {
   if (existsSync(path) && !statSync(path).isDirectory()) throw notADirectory(path)
   if (existsSync(dataFile(path))) return () => {}
-  throw new Fault('store/absent', `no store found in ${path}: start the process that writes it first`, {
+  throw new Fault('store/not-found', `no store found in ${path}: start the process that writes it first`, {
     path,
   })
 }

@@ -24,7 +24,7 @@ export function openScratch(path: string, scope: Pick<Scope, 'defer'>): KeyValue
   } catch (cause) {
     throw new Fault('store/not-writable', `cannot create ${path}: ${messageOf(cause)}`, { path }, { cause })
   }
-  scope.defer(lockFolder(lock, { code: 'store/held', what: 'scratch store' }))
+  scope.defer(lockFolder(lock, { code: 'store/locked', what: 'scratch store' }))
   remove()
   const scratch = openLmdb({ path: join(path, 'store'), mode: 'writer', durable: false })
   scope.defer(() => scratch.close().finally(remove))

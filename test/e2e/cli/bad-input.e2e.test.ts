@@ -156,7 +156,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     'a feed that any machine could write to',
     ['feed', 'serve', '--datadir', join(dir, 'f2'), '--listen', '0.0.0.0:0'],
     1,
-    /would be open to every process.*--secret-file.*door\/open/,
+    /would be open to every process.*--secret-file.*handshake\/secret-required/,
   ],
   [
     'a secret that is easily guessed',
@@ -272,7 +272,7 @@ test('a port or directory that another process holds is named in the error', {
       '--listen',
       `unix:${join(dir, 'fs2')}`,
     )
-    assert.match(held.output, /another process .* has locked the feed.*feed\/held/)
+    assert.match(held.output, /another process .* has locked the feed.*feed\/locked/)
     const address = await DroverProcess.run(
       'feed',
       'serve',

@@ -29,7 +29,7 @@ test('one picture of a cluster is printed, whichever member is asked', {
     }
     const { code, output } = await DroverProcess.run('status', '--watch', '--dashboard', gateway)
     assert.equal(code, 1)
-    assert.match(output, /^drover: no dashboard answers at .* \[dashboard\/away\]$/m)
+    assert.match(output, /^drover: no dashboard answers at .* \[dashboard\/unreachable\]$/m)
   } finally {
     await dev.stop()
   }

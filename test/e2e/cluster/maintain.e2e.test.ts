@@ -141,7 +141,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
         await standsAs(first, 'm2', 'is silent')
         const refused = await maintain(first, '--', 'true')
         assert.equal(refused.code, 75, refused.output)
-        assert.match(refused.output, /m2 is silent.*maintain\/refused/)
+        assert.match(refused.output, /m2 is silent.*maintain\/rejected/)
         const overridden = await maintain(first, '--force', '--', 'true')
         assert.equal(overridden.code, 0, overridden.output)
         await masters[1]?.start()

@@ -31,7 +31,7 @@ const head = async (node: GethNode, tag = 'latest'): Promise<{ number: number; h
   return { number: Number(number), hash: String(hash) }
 }
 const state = (master: RunningMaster): string | undefined =>
-  master.follower.maintenance.status().aids.find(({ what }) => what === 'engine help')?.state
+  master.follower.maintenance.status().aids.find(({ what }) => what === 'engine catch-up')?.state
 
 for (const { fork, gasScale } of [
   { fork: 'osaka', gasScale: 1n },

@@ -104,7 +104,7 @@ test(
       assert.equal(flipped.code, 1)
       assert.match(
         flipped.output,
-        /block \d+ \(?0x.*is not valid: \w+: .*import\/refused|malformed chain file at byte \d+.*import\/malformed/,
+        /block \d+ \(?0x.*is not valid: \w+: .*import\/rejected|malformed chain file at byte \d+.*import\/malformed/,
       )
       const genesis = JSON.parse(readFileSync(GENESIS, 'utf8')) as {
         alloc: Record<string, { balance: string }>
@@ -117,7 +117,7 @@ test(
       rmSync(join(dir, 'import'), { recursive: true })
       const foreign = await importing(dir, CHAIN, other)
       assert.equal(foreign.code, 1)
-      assert.match(foreign.output, /block 1 .*is not valid: parentHash: .*import\/refused/)
+      assert.match(foreign.output, /block 1 .*is not valid: parentHash: .*import\/rejected/)
     }),
 )
 

@@ -96,7 +96,7 @@ test('a rejected user gets access as soon as it is added to the brokers, without
     const sasl: KafkaSasl = { mechanism: 'SCRAM-SHA-512', username: 'drover', password: 'sesame' }
     const open = (): Promise<RecordLog> =>
       openKafkaRecordLog({ ...OPEN, brokers: [users], topic: TOPIC, mayCreate: true, sasl })
-    await assert.rejects(open(), fails('feed/refused', /rejected the credentials/))
+    await assert.rejects(open(), fails('feed/rejected', /rejected the credentials/))
     const user = ['--alter', '--entity-type', 'users', '--entity-name', 'drover']
     broker.command(CONFIGS, ...user, '--add-config', 'SCRAM-SHA-512=[password=sesame]')
     const log = await waitFor('the credentials to be accepted', BACK_MS, open)

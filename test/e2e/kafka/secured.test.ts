@@ -104,17 +104,17 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
   test('each SASL mechanism rejects a wrong password', async () => {
     for (const kafkaSasl of ['plain', 'scram-sha-256', 'scram-sha-512'] as const) {
       const [code, message] = await refusal({ kafkaSasl, kafkaPassword: 'sesame' })
-      assert.equal(code, 'feed/refused', `${kafkaSasl}: ${message}`)
+      assert.equal(code, 'feed/rejected', `${kafkaSasl}: ${message}`)
       assert.match(message, /check --kafka-sasl, --kafka-user and the password/)
     }
   })
 
   test('a broker with an untrusted certificate, or one for another host, is rejected', async () => {
     const unknown = await refusal({ kafkaAuthoritiesPath: undefined })
-    assert.equal(unknown[0], 'feed/refused', unknown[1])
+    assert.equal(unknown[0], 'feed/rejected', unknown[1])
     assert.match(unknown[1], /--kafka-ca/)
     const elsewhere = await refusal({}, 'herd', ports.elsewhere)
-    assert.equal(elsewhere[0], 'feed/refused', elsewhere[1])
+    assert.equal(elsewhere[0], 'feed/rejected', elsewhere[1])
     assert.match(elsewhere[1], /127\.0\.0\.1 is not in the cert/)
   })
 

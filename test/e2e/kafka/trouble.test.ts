@@ -49,8 +49,8 @@ test('an unknown user and a wrong password get a clear error', {
     const log = await open(known)
     assert.deepEqual(await log.append([utf8('a')]), [0])
     await log.close()
-    await assert.rejects(open({ ...known, password: 'sesam' }), fails('feed/refused'))
-    await assert.rejects(open({ ...known, mechanism: 'SCRAM-SHA-512' }), fails('feed/refused'))
+    await assert.rejects(open({ ...known, password: 'sesam' }), fails('feed/rejected'))
+    await assert.rejects(open({ ...known, mechanism: 'SCRAM-SHA-512' }), fails('feed/rejected'))
     await assert.rejects(open(undefined), fails('feed/lost')) // the broker closes the connection without an error
   } finally {
     await end()

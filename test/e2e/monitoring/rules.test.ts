@@ -29,8 +29,8 @@ const WELL: Readonly<Record<string, string>> = {
     ...gauge(`drover_master_head_block{instance="${id}"`, '1000+1x200'),
     ...gauge(`drover_master_frames_published_total{instance="${id}"`, id === 'm1' ? '0+1x200' : '0'),
     ...gauge(`drover_master_blocks_rejected_total{instance="${id}"`, '0'),
-    ...gauge(`drover_master_condition{code="master/client-away",instance="${id}"`, '0'),
-    ...gauge(`drover_master_condition{code="feed/away",instance="${id}"`, '0'),
+    ...gauge(`drover_master_condition{code="master/client-unreachable",instance="${id}"`, '0'),
+    ...gauge(`drover_master_condition{code="feed/unreachable",instance="${id}"`, '0'),
   })),
   ...each(['r1', 'r2', 'r3'], (id) => ({
     ...gauge(`up{job="drover-replica",instance="${id}"`, '1'),
@@ -94,7 +94,7 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
 ]
 
 /** `drover_gateway_…` is at block 1000. */
-const CHAIN_STILL = TROUBLES.chainStill({
+const CHAIN_STILL = TROUBLES.chainStalled({
   ...{
     who: '',
     isOne: true,

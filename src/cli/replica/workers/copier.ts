@@ -62,7 +62,7 @@ function requireRoom(): void {
   const { bavail, bsize } = statfsSync(copyPath(options))
   if (bavail * bsize >= options.freeDiskBytesMin) return
   throw new Fault(
-    'copy/disk-low',
+    'state-sync/disk-low',
     `the disk of ${copyPath(options)} has ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free: make room, or lower --min-free-disk`,
   )
 }

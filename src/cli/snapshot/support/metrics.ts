@@ -8,7 +8,7 @@ import type { Scope } from '#lib/scope.ts'
 import type { MetricsOptions } from '#snapshot/options.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
 
-/** Does nothing without `--metrics-port`. The port closes with the scope. @throws Fault net/port-in-use, net/refused */
+/** Does nothing without `--metrics-port`. The port closes with the scope. @throws Fault net/port-in-use, net/listen-failed */
 export async function serveMetrics(
   { metricsHost: host = '127.0.0.1', metricsPort: port }: Partial<MetricsOptions>,
   { meter, log, scope }: { readonly meter: ScrapableMeter; readonly log: Logger; readonly scope: Scope },

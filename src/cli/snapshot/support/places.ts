@@ -102,7 +102,7 @@ export function openOwnChunks(owner: Owner, freeBytesMin = 0): Repository {
 
 /**
  * Makes and locks the folder. `--base-datadir` becomes a link, so that other commands need only `--datadir`.
- * @throws Fault options/invalid, store/held
+ * @throws Fault options/invalid, store/locked
  */
 export function claimOwnChunks(
   owner: Owner & Pick<BaseOptions, 'basePath' | 'snapshots'>,
@@ -127,7 +127,7 @@ export function claimOwnChunks(
       { cause },
     )
   }
-  scope.defer(lockFolder(path, { code: 'store/held', what: 'snapshot' }))
+  scope.defer(lockFolder(path, { code: 'store/locked', what: 'snapshot' }))
 }
 
 /** For a thread that reads state. A chunk that has not come yet is read in place, where `--snapshots` is a folder. */

@@ -29,7 +29,7 @@ import {
 import { openReplicaRepository, type PlaceParts, usesOverlayUnasked } from './replica-places.ts'
 import { createSteps } from './steps.ts'
 
-/** Requests for one chunk while all peers are busy (about a minute), before `copy/stalled` is reported. */
+/** Requests for one chunk while all peers are busy (about a minute), before `state-sync/stalled` is reported. */
 const BUSY_RETRIES_MAX = 40
 const LOOK_EVERY_MS = 50
 

@@ -39,7 +39,7 @@ export function answerRequest(
     case 'members':
       return answer(topologyOf(member))
     // Confirm leadership first: a deposed leader must not report a change as complete.
-    case 'seat':
+    case 'changeMembers':
       return reads.when({}, () => answer(seat(member, request.seats)), answer)
     case 'transfer':
       return reads.when({}, () => answer(handOver(member, request.to)), answer)

@@ -43,7 +43,7 @@ const REFUSAL_STATUS: Record<string, number> = {
   'control/token': 401,
   'control/session': 409,
   'control/too-old': 410,
-  'control/other-store': 409,
+  'control/store-mismatch': 409,
 }
 
 export interface HttpParts {

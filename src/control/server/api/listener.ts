@@ -23,7 +23,7 @@ const SHORT_BYTES_MAX = 8 * 1024
 /**
  * Starts listening for clients and other members.
  *
- * @throws Fault door/open, net/port-in-use, net/refused
+ * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed
  */
 export function openDoor(driver: Driver, transport: Transport): Promise<Listener> {
   const { settings, folder, clock, random, log } = driver.member
@@ -59,7 +59,7 @@ export function openDoor(driver: Driver, transport: Transport): Promise<Listener
     }
     const request = checkRequest(content)
     if (request.kind === 'chunk' && peer === undefined)
-      throw new Fault('door/protocol', 'only members may fetch snapshots')
+      throw new Fault('handshake/protocol', 'only members may fetch snapshots')
     answerRequest(driver, request, answer)
   }
   return listenAtDoor(settings.listen, house, {
@@ -84,13 +84,13 @@ function dropSlowest(callers: Set<Connection>): void {
  * An inbound connection does not prove ownership of the id, so a journal is recorded only when this member
  * dials (peers.ts).
  *
- * @throws Fault control/forgotten, door/protocol
+ * @throws Fault control/data-lost, handshake/protocol
  */
 function recognise({ folder, scope }: Member, { name, cluster }: Caller, connection: Connection): number {
   const { identity } = folder
   const [, digits, journal] = /^(\d{1,15}) ([0-9a-f]{32})$/.exec(name) ?? []
   if (journal === undefined || cluster === undefined)
-    throw new Fault('door/protocol', `"${name}" is not a member of a control store`)
+    throw new Fault('handshake/protocol', `"${name}" is not a member of a control store`)
   const id = Number(digits)
   if (identity.store === undefined) {
     identity.store = cluster

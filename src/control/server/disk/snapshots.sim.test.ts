@@ -127,7 +127,7 @@ test('a misplaced chunk, a corrupted byte and a truncated file are rejected', as
   const [leader, follower] = [await memberIn(t), await memberIn(t, 'old')]
   await assert.rejects(
     follower.snapshots.fetch(leader.snapshots.lend(), (name) => leader.give(name, 0)),
-    { code: 'door/protocol' },
+    { code: 'handshake/protocol' },
   )
   for (const name of [leader.full.name, MANIFEST]) {
     const whole = (await leader.disk.readAll(name)) as Uint8Array
@@ -159,7 +159,7 @@ test('decodePeerMessage rejects a manifest that names a file outside the data di
   const good = 'snapshot-1-0123456789abcdef.full'
   read(good)
   for (const name of [`../${good}`, `/${good}`, MANIFEST])
-    assert.throws(() => read(name), { code: 'door/protocol' })
+    assert.throws(() => read(name), { code: 'handshake/protocol' })
 })
 
 test('a snapshot that fails on a full disk leaves no file behind', async (t) => {

@@ -100,7 +100,7 @@ export class Snapshots {
       for (let offset = from; offset < bytes; ) {
         const chunk = await ask(name, offset)
         if (!isChunk(chunk, offset, checksum) || offset + chunk.length > bytes)
-          throw new Fault('door/protocol', `a chunk of ${name} arrived damaged`)
+          throw new Fault('handshake/protocol', `a chunk of ${name} arrived damaged`)
         offset += chunk.length
         yield chunk
       }

@@ -27,7 +27,7 @@ const PROMPT_TERMS = 2
 
 export const forgotten = (id: number): Fault =>
   new Fault(
-    'control/forgotten',
+    'control/data-lost',
     `member ${id} has lost data that it had stored, and must not vote again. ${REPLACE_MEMBER}`,
   )
 

@@ -137,7 +137,7 @@ export class Peers {
   #lost(address: string, fault: Fault): void {
     const { scope, step } = this.#member
     this.#hosts.delete(address)
-    if (fault.code === 'control/forgotten') scope.spawn('connect to a member', () => Promise.reject(fault))
+    if (fault.code === 'control/data-lost') scope.spawn('connect to a member', () => Promise.reject(fault))
     for (const [member, its] of this.#others()) if (its === address) step({ kind: 'unreachable', member })
   }
 }

@@ -21,7 +21,7 @@ interface Reader {
 
 const UNCONFIRMED = refusal('control/no-leader', 'no leader has confirmed the read')
 const FROM_THE_FUTURE = refusal(
-  'control/other-store',
+  'control/store-mismatch',
   'this store has not reached a revision that the client has seen: it was recreated',
 )
 const QUESTION_ELECTIONS_MAX = 4

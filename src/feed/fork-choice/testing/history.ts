@@ -206,13 +206,13 @@ function print(effect: FeedEffect): string {
       return `part kept of ${effect.producer}`
     case 'partsDropped':
       return `parts dropped of ${effect.producer}`
-    case 'frameWhole':
+    case 'frameComplete':
       return `whole ${nameOf(effect.frame.block)} by ${effect.frame.producer}`
     case 'headMoved': {
       const { from, to, by, undo, apply } = effect
       return `head ${nameOf(from)} → ${nameOf(to)} by ${by}  undo ${names(undo)}  apply ${names(apply)}`
     }
-    case 'marksMoved':
+    case 'finalityMoved':
       return `safe ${nameOf(effect.safe)} finalized ${nameOf(effect.finalized)}`
     case 'sideDropped':
       return `side dropped ${names(effect.blocks)}`

@@ -63,7 +63,7 @@ export interface Coordinator {
   round: Round
   authorityUntilMs: number
   phase:
-    | { readonly kind: 'taking' }
+    | { readonly kind: 'takeover' }
     | { readonly kind: 'open'; readonly served: FrontHead }
     | {
         readonly kind: 'closing'
@@ -124,7 +124,7 @@ export function createCoordinator(
     seats: new Map(members.map((id) => [id, createSeat(inheritedUntilMs, nowMs)])),
     round: { term, step: 0 },
     authorityUntilMs: -Infinity,
-    phase: { kind: 'taking' },
+    phase: { kind: 'takeover' },
     ledger: { members, floor },
     writing: undefined,
     ready: undefined,
@@ -215,7 +215,7 @@ function hear(
 
 /** Takeover (T1 to T3): finds a head that is not older than any head served so far. */
 function takeOver(view: Coordinator, nowMs: number): void {
-  if (view.phase.kind !== 'taking') return
+  if (view.phase.kind !== 'takeover') return
   const { seats, ledger, ready, end } = view
   const known = lastKnown(view)
   const valid = [...seats.values()].find(({ report }) => report?.valid !== undefined)?.report?.valid
@@ -232,7 +232,7 @@ function takeOver(view: Coordinator, nowMs: number): void {
  * one.
  */
 export function lastKnown({ phase, ledger, seats }: Coordinator): FrontHead {
-  if (phase.kind !== 'taking') return phase.served
+  if (phase.kind !== 'takeover') return phase.served
   return latest(ledger.floor, ...Array.from(seats.values(), ({ report }) => report?.high))
 }
 
@@ -251,7 +251,8 @@ export function nextAfter(served: FrontHead, proposed: FrontHead | undefined): F
 /** C2: resends `take` or `close` to a gateway whose lease request shows that it may have missed it. */
 function remind({ phase, round }: Coordinator, to: string, message: ToCoordinator): Send[] {
   if (phase.kind === 'open' || message.kind === 'leave') return []
-  if (phase.kind === 'taking') return message.kind === 'ask' ? [{ to, message: { kind: 'take', round } }] : []
+  if (phase.kind === 'takeover')
+    return message.kind === 'ask' ? [{ to, message: { kind: 'take', round } }] : []
   return compareRounds(message.round, round) < 0 ? [{ to, message: { kind: 'close', round } }] : []
 }
 
@@ -325,7 +326,7 @@ function nextLedger(view: Coordinator, nowMs: number): Ledger | undefined {
   const { phase, seats, ledger, leaseDurationMs } = view
   // A record that was lost or restored may predate a feed switch.
   if (switchesOf(lastKnown(view)) > switchesOf(ledger.floor)) return { ...ledger, floor: lastKnown(view) }
-  if (phase.kind === 'taking') return undefined
+  if (phase.kind === 'takeover') return undefined
   for (const [id, { untilMs, heardMs }] of seats)
     if (nowMs >= Math.max(untilMs, heardMs + leaseDurationMs)) seats.delete(id)
   if (seats.size === ledger.members.length && ledger.members.every((id) => seats.has(id))) return undefined

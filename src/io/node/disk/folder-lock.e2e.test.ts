@@ -19,7 +19,7 @@ import { lockFolder } from './folder-lock.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'drover-lock-'))
 after(() => rmSync(dir, { recursive: true, force: true }))
-const FEED = { code: 'feed/held', what: 'feed' } as const
+const FEED = { code: 'feed/locked', what: 'feed' } as const
 /** Creates a directory whose path exceeds the length limit of a Unix socket. */
 const folderOf = (name: string): string => {
   const folder = join(dir, name.padEnd(120, '-'))
@@ -74,7 +74,10 @@ test('lockDirectory respects a stalled holder in another container, and takes ov
   const { child, said } = await lockIn(folder)
   try {
     assert.equal(said, 'locked')
-    assert.throws(() => lockFolder(folder, FEED), { code: 'feed/held', message: /stop that container first/ })
+    assert.throws(() => lockFolder(folder, FEED), {
+      code: 'feed/locked',
+      message: /stop that container first/,
+    })
   } finally {
     await kill(child)
   }

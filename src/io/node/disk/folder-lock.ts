@@ -26,7 +26,7 @@ interface Holder {
 
 /** Describes the error to throw if the directory is already locked. */
 export interface Held {
-  readonly code: 'store/held' | 'control/held' | 'feed/held' | 'dev/held'
+  readonly code: 'store/locked' | 'control/locked' | 'feed/locked' | 'dev/locked'
   /** What the directory contains, for the message: a store, a feed, a dev cluster. */
   readonly what: string
 }
@@ -52,7 +52,7 @@ export class LockTaken extends Error {
  * Locks a data directory for this process.
  *
  * @returns a function that releases the lock
- * @throws Fault store/held, control/held, feed/held or dev/held if another process holds the lock
+ * @throws Fault store/locked, control/locked, feed/locked or dev/locked if another process holds the lock
  */
 export function lockFolder(directory: string, { code, what }: Held): () => void {
   const path = join(directory, 'writer.lock')

@@ -14,7 +14,7 @@ export interface ListenPlace {
 /**
  * Starts listening and returns the bound port.
  *
- * @throws Fault net/port-in-use, net/refused
+ * @throws Fault net/port-in-use, net/listen-failed
  */
 export async function listenAt(server: Server, { host, port, shared }: ListenPlace): Promise<number> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
@@ -34,7 +34,7 @@ function explain(error: NodeJS.ErrnoException, host: string, port: number): Faul
     const message = `${host}:${port} is already in use: stop the process there or choose another port with --port`
     return new Fault('net/port-in-use', message, where, { cause: error })
   }
-  return new Fault('net/refused', `cannot listen on ${host}:${port}: ${error.message}`, where, {
+  return new Fault('net/listen-failed', `cannot listen on ${host}:${port}: ${error.message}`, where, {
     cause: error,
   })
 }

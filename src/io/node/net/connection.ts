@@ -40,7 +40,7 @@ export function refuse(
 function explainLength(length: number, peer: string, bytesMax: number): Fault {
   if (!TLS_RECORDS.includes(length & 0xffff)) return tooLong(peer, length, bytesMax)
   const message = `${peer} uses TLS, but this process does not: set --tls-cert, --tls-key and --tls-ca on all processes of the cluster, or on none`
-  return new Fault('door/tls', message, { peer })
+  return new Fault('handshake/tls', message, { peer })
 }
 
 export function createConnection(socket: Socket, peer: string, stream: MessageStream): Connection {

@@ -21,7 +21,7 @@ export interface PortClaim {
 /**
  * Claims a port. It is free when this returns, and no other Drover process can claim it until it is released.
  *
- * @throws Fault net/port-in-use, net/refused
+ * @throws Fault net/port-in-use, net/listen-failed
  */
 export async function claimPort(host: string, wanted: number): Promise<PortClaim> {
   const port = await tryListen(host, wanted, false)
@@ -53,7 +53,7 @@ async function canShare(host: string, port: number): Promise<boolean> {
     await tryListen(host, port, true)
     return true
   } catch (thrown) {
-    if (thrown instanceof Fault && thrown.code === 'net/refused') return false
+    if (thrown instanceof Fault && thrown.code === 'net/listen-failed') return false
     throw thrown
   }
 }
@@ -69,7 +69,7 @@ async function tryListen(host: string, port: number, reusePort: boolean): Promis
   } catch (cause) {
     if ((cause as NodeJS.ErrnoException).code === 'EADDRINUSE') throw inUse(host, port, cause)
     const message = `cannot listen on ${host}:${port}: ${(cause as Error).message}`
-    throw new Fault('net/refused', message, { host, port }, { cause })
+    throw new Fault('net/listen-failed', message, { host, port }, { cause })
   }
   const address = server.address()
   const closed = Promise.withResolvers<void>()

@@ -128,7 +128,7 @@ function testAll(): void {
       ],
     },
   ]
-  for (const { name, ends, says, code = 'door/tls' } of cases)
+  for (const { name, ends, says, code = 'handshake/tls' } of cases)
     test(`${name} produces one clear Fault at each end`, async (t) => {
       const logged: string[] = []
       const refused = Promise.withResolvers<void>()

@@ -46,7 +46,7 @@ export function callSecured(place: tls.ConnectionOptions, identity: TlsIdentity)
 /**
  * Completes the client side. Resolves when both ends have accepted each other's certificate.
  *
- * @throws Fault door/tls, net/unreachable
+ * @throws Fault handshake/tls, net/unreachable
  */
 export function takeHost(connection: Connection, socket: tls.TLSSocket): Promise<void> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
@@ -156,9 +156,9 @@ function protocolErrorOf(cause: unknown): string | undefined {
 function noTls(peer: string, cause: unknown): Fault {
   const why = protocolErrorOf(cause) ?? messageOf(cause)
   const message = `TLS handshake with ${peer} failed: ${why}. Do both ends have --tls-cert, --tls-key and --tls-ca?`
-  return new Fault('door/tls', message, { peer }, { cause })
+  return new Fault('handshake/tls', message, { peer }, { cause })
 }
 
 function tlsFault(peer: string, message: string): Fault {
-  return new Fault('door/tls', message, { peer })
+  return new Fault('handshake/tls', message, { peer })
 }

@@ -144,7 +144,7 @@ function explainListen(error: NodeJS.ErrnoException, address: string): Fault {
       { cause: error },
     )
   return new Fault(
-    'net/refused',
+    'net/listen-failed',
     `cannot listen on ${address}: ${error.message}`,
     { address },
     { cause: error },

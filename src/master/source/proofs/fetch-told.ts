@@ -18,7 +18,7 @@ const CODE_HASH_AT = 40
  * Fetches the values of `keys` at a block.
  *
  * @param known accounts that need not be fetched again
- * @throws Fault master/client-garbled, and the errors of ExecutionClient.call
+ * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
  */
 export async function fetchTold(
   client: ExecutionClient,

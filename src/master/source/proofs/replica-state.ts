@@ -76,13 +76,13 @@ export function fillingGaps(way: Way, { client, askReplicas, revision, log }: Ga
  * Recovers the senders from the signatures, because no state root will verify the ones that the client
  * reports.
  *
- * @throws Fault master/client-garbled
+ * @throws Fault master/client-bad-response
  */
 function withSigners(block: Block): Block {
   const senders = block.transactions.flatMap((transaction) => recoverSender(transaction) ?? [])
   if (senders.length === block.transactions.length) return { ...block, senders }
   throw new Fault(
-    'master/client-garbled',
+    'master/client-bad-response',
     `a transaction of block ${block.header.number} has no valid signature`,
   )
 }

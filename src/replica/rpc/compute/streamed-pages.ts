@@ -30,7 +30,7 @@ export function streamPages(
       if (next === undefined) return undefined
       const outcome = await more(next, reader.signal)
       if (outcome.kind !== 'answered' || outcome.item.kind !== 'encoded')
-        throw new Fault('replica/answer-broken', `cannot finish streamed response: ${WHY[outcome.kind]}`)
+        throw new Fault('replica/response-aborted', `cannot finish streamed response: ${WHY[outcome.kind]}`)
       next = outcome.next
       return (page = outcome.item.parts)
     },

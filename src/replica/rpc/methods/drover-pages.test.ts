@@ -161,7 +161,7 @@ test('drover_getStorageRange returns the slots of its block, including ones dele
   }
   assert.throws(() => range(null, '0x0'), /limit must be between 1/)
   store.commit((writer) => void writer.pruneHistory(37, 1_000))
-  assert.throws(() => range(null, null, blocks.at(-1)?.hash), { name: 'ForwardWanted' })
+  assert.throws(() => range(null, null, blocks.at(-1)?.hash), { name: 'ForwardRequired' })
 })
 
 test('drover_getLogs rejects a cursor inside the start block, and accepts one after it', () => {

@@ -59,7 +59,7 @@ export function linkStatus({
       feedFirst: cover?.first,
       feedCoverSeconds: seconds === Number.POSITIVE_INFINITY ? undefined : seconds,
       feedSilentSeconds: board.silentSeconds(),
-      conditions: [...(isShort ? ['memory/short'] : []), ...board.conditions()],
+      conditions: [...(isShort ? ['memory/low'] : []), ...board.conditions()],
       passed: decided.filter(({ position }) => position < head.position),
       // The wall clock may have been set back.
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),

@@ -39,7 +39,7 @@ export type Otherwise = { readonly result: Json } | { readonly error: RpcError }
  * is reachable.
  */
 export class ForwardWanted extends Error {
-  override name = 'ForwardWanted'
+  override name = 'ForwardRequired'
   readonly otherwise: Otherwise
   /** Missing state that, once fetched, lets the call run locally. */
   readonly need: Need | undefined
@@ -101,7 +101,7 @@ export function noTrie(
 
 /** Thrown by a handler if a master has announced the block but this replica does not serve it yet. */
 export class NotHereYet extends Error {
-  override name = 'NotHereYet'
+  override name = 'BlockNotYetServed'
   readonly number: number
 
   constructor(number: number) {
@@ -115,12 +115,12 @@ export class NotHereYet extends Error {
  * compute worker.
  */
 export class TooHeavy extends Error {
-  override name = 'TooHeavy'
+  override name = 'OffloadRequired'
 }
 
 /** Thrown by `pace` when the call has timed out or its caller has disconnected. */
 export class TimeOver extends Error {
-  override name = 'TimeOver'
+  override name = 'DeadlineExceeded'
 }
 
 /**
@@ -128,7 +128,7 @@ export class TimeOver extends Error {
  * forwarded, because an execution client would resolve these tags to other blocks.
  */
 export class MarkGone extends Error {
-  override name = 'MarkGone'
+  override name = 'TaggedStatePruned'
 
   constructor(number: number) {
     super(`the state of block ${number} has been pruned on this replica, try again`)
@@ -137,7 +137,7 @@ export class MarkGone extends Error {
 
 /** Thrown if the store can no longer serve the head of a long-running call. */
 export class HeadGone extends Error {
-  override name = 'HeadGone'
+  override name = 'HeadUnavailable'
 
   constructor({ number, hash }: BlockRef) {
     super(`block ${number} (${hash}) is no longer available`)
@@ -149,7 +149,7 @@ export class HeadGone extends Error {
  * branch.
  */
 export class Beside extends Error {
-  override name = 'Beside'
+  override name = 'NonCanonicalBlock'
   readonly context: AnswerContext
 
   constructor(context: AnswerContext) {

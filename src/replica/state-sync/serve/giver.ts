@@ -91,5 +91,5 @@ export function giveState(
 }
 
 function malformed(): Fault {
-  return new Fault('copy/malformed', 'request contains a key of the wrong length')
+  return new Fault('state-sync/malformed', 'request contains a key of the wrong length')
 }

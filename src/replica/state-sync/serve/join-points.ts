@@ -19,7 +19,7 @@ const OFFERED = utf8('join point')
 
 /**
  * Creates the function that updates the join point, to be called periodically once state sync is complete.
- * That function throws Fault copy/not-ready or store/*.
+ * That function throws Fault state-sync/not-ready or store/*.
  */
 export function keepJoinPoints(
   everyMs: number,
@@ -62,7 +62,7 @@ function hasStayed({ number, hash }: BlockRef, snapshot: Snapshot): boolean {
 /**
  * Returns the encoded join point on offer. It does not read the store, so a replica that has lost its store
  * can start from its own join point.
- * @throws Fault copy/not-ready
+ * @throws Fault state-sync/not-ready
  */
 export function offeredJoinPoint(tx: ReadTx): Uint8Array {
   const point = getParts(tx, 'side', OFFERED)

@@ -38,7 +38,7 @@ export function givePrestates(store: Pick<Store, 'snapshot'>): NonNullable<State
       recentRevision = revision
       const block = { ...blockFromRlp(decodeRlp(rlp)), senders }
       if (senders.length !== block.transactions.length || senders.some(({ length }) => length !== 20))
-        throw new Fault('copy/malformed', 'request must have one sender for each transaction')
+        throw new Fault('state-sync/malformed', 'request must have one sender for each transaction')
       const { header } = block
       const rules = configIn(chainConfig).rulesAt(header.number, header.timestamp)
       const { rows, delta } = recordPrestate(block, rules, stateBefore(header, snapshot, recent))
@@ -51,7 +51,7 @@ export function givePrestates(store: Pick<Store, 'snapshot'>): NonNullable<State
 /**
  * Returns the state at the parent of `header`, from the store and the cached blocks in `recent`. Frames that
  * a fence has voided count as not applied.
- * @throws Fault copy/not-ready
+ * @throws Fault state-sync/not-ready
  */
 export function stateBefore(
   header: Header,
@@ -76,6 +76,6 @@ function configIn(text: string): ChainConfig {
   try {
     return parseChainConfig(JSON.parse(text))
   } catch (cause) {
-    throw new Fault('copy/malformed', `cannot parse chain config: ${messageOf(cause)}`, {}, { cause })
+    throw new Fault('state-sync/malformed', `cannot parse chain config: ${messageOf(cause)}`, {}, { cause })
   }
 }

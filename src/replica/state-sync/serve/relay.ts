@@ -26,7 +26,7 @@ export function relayTo(copier: Mailbox<RelayedRequest, RelayedResponse>): Excha
     copier.post({ id, bytes })
     const response = await new Promise<RelayedResponse>((resolve) => waiting.set(id, resolve))
     waiting.delete(id)
-    if ('refusal' in response) throw new Fault('door/refused-request', response.refusal)
+    if ('refusal' in response) throw new Fault('net/request-rejected', response.refusal)
     return response.bytes
   }
 }

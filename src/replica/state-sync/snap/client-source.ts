@@ -43,7 +43,8 @@ export function clientSource(name: string, ask: AskSnap, blockToRead: () => Head
       try {
         for await (const range of rangesOfPage(ask, at, from)) yield { ...range, readAt: refOf(at) }
       } catch (thrown) {
-        if (faultCode(thrown) !== 'copy/state-gone' || blockToRead().hash === at.hash) throw thrown
+        if (faultCode(thrown) !== 'state-sync/state-unavailable' || blockToRead().hash === at.hash)
+          throw thrown
       }
     },
     slotCount: (account) => guessSlots(ask, blockToRead(), account),

@@ -40,7 +40,7 @@ export function hasStorage({ storageRoot }: Account): boolean {
 
 /**
  * Fetches and verifies a page of accounts, starting at the hash `origin`.
- * @throws Fault copy/state-unavailable, chain/range-proof, and those of `sendRequest`
+ * @throws Fault state-sync/state-unavailable, chain/range-proof, and those of `sendRequest`
  */
 export async function fetchAccounts(ask: AskSnap, at: Header, origin: Uint8Array): Promise<Page<Account>> {
   const [accounts, nodes] = await ask('accounts', [at.stateRoot, origin, LAST_HASH, PAGE_BYTES])
@@ -119,9 +119,9 @@ export async function guessSlots(ask: AskSnap, at: Header, account: Uint8Array):
   return share > 0 ? (leaves.length - 1) / share : 0
 }
 
-function stateGone({ number }: Header): Fault<'copy/state-gone'> {
+function stateGone({ number }: Header): Fault<'state-sync/state-unavailable'> {
   return new Fault(
-    'copy/state-gone',
+    'state-sync/state-unavailable',
     `execution client does not serve the state of block ${number}: it is too far from this replica's head, or is still syncing`,
     { block: number },
   )

@@ -68,7 +68,7 @@ export async function copyOlder(
     const startMs = clock.nowMs()
     let given: OlderBlock | undefined
     try {
-      if (!parts.hasRoom()) throw new Fault('history/no-room', 'free disk space is below --min-free-disk')
+      if (!parts.hasRoom()) throw new Fault('backfill/disk-low', 'free disk space is below --min-free-disk')
       const ask = clients[turn % clients.length] as Ask
       given = asksMembers ? await parts.members?.(block.hash) : undefined
       if (given?.isComing) return REST_MS

@@ -31,7 +31,7 @@ export type Ask = (method: string, params: readonly unknown[]) => Promise<unknow
 /**
  * Fetches a block and its receipts from an execution client, and verifies them.
  * @param yieldToApplier lets the thread apply a new block in the meantime
- * @throws Fault history/unavailable, history/unproven, history/other-rules, chain/*
+ * @throws Fault backfill/unavailable, backfill/unproven, backfill/rules-mismatch, chain/*
  */
 export async function fetchOlder(
   hash: BlockHash,
@@ -42,7 +42,7 @@ export async function fetchOlder(
     const result = await ask(method, [hash, ...more])
     if (result !== undefined && result !== null) return result
     throw new Fault(
-      'history/unavailable',
+      'backfill/unavailable',
       `${method} returned no result: the master or its execution client is unreachable, or the client does not have the block`,
     )
   }
@@ -67,7 +67,7 @@ export async function fetchOlder(
 
 /**
  * Verifies a block from another replica, with the same root and signature checks as `fetchVerifiedBlock`.
- * @throws Fault history/unproven, chain/*
+ * @throws Fault backfill/unproven, chain/*
  */
 export async function proveGiven(
   hash: BlockHash,
@@ -76,7 +76,7 @@ export async function proveGiven(
 ): Promise<Pick<Frame, 'block' | 'receipts'>> {
   const block = { ...blockFromRlp(decodeRlp(given.rlp)), senders: [] }
   if (block.header.hash !== hash)
-    throw new Fault('history/unproven', 'another replica returned a different block')
+    throw new Fault('backfill/unproven', 'another replica returned a different block')
   const receipts = given.receipts.map(decodeReceipt)
   refuse(blockDifference(block) ?? receiptsDifference(block, receipts))
   return { block: { ...block, senders: await recoverSenders(block, giveWay) }, receipts }
@@ -85,7 +85,7 @@ export async function proveGiven(
 function refuse(difference: Difference | undefined): void {
   if (difference === undefined) return
   const { field, computed, expected } = difference
-  throw new Fault('history/unproven', `computed ${field} is ${computed}, but the header has ${expected}`, {
+  throw new Fault('backfill/unproven', `computed ${field} is ${computed}, but the header has ${expected}`, {
     field,
   })
 }
@@ -106,7 +106,7 @@ function checkBlobPrice(
   const own = blob && blobBaseFee(header.excessBlobGas ?? 0n, blob)
   if (own !== told)
     throw new Fault(
-      'history/other-rules',
+      'backfill/rules-mismatch',
       `blob gas price is ${told} at the execution client, but ${own} under this store's chain config: lower --block-history`,
     )
 }
@@ -117,7 +117,8 @@ async function recoverSenders({ transactions }: Block, giveWay: () => Promise<vo
     if (i % SENDERS_A_TURN === 0) await giveWay()
     // Frontier rules accept every signature that a later fork does.
     const sender = recoverSender(transaction, 'frontier')
-    if (sender === undefined) throw new Fault('history/unproven', `transaction ${i} has an invalid signature`)
+    if (sender === undefined)
+      throw new Fault('backfill/unproven', `transaction ${i} has an invalid signature`)
     senders.push(sender)
   }
   return senders

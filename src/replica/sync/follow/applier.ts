@@ -247,7 +247,7 @@ export class Applier {
       case 'partsDropped':
         this.#shelf.dropParts(effect.producer)
         return
-      case 'frameWhole':
+      case 'frameComplete':
         if (this.#isBehindHalt(effect.frame)) this.#frames.skip(effect.frame)
         else this.#frames.keep(effect.frame)
         return
@@ -259,7 +259,7 @@ export class Applier {
           this.#pendingRows += rowsOf(this.#frames.decoded(block))
         this.#decidedAt = position
         return
-      case 'marksMoved':
+      case 'finalityMoved':
         this.#marksMoved = true
         this.#decidedAt = position
         return

@@ -110,7 +110,7 @@ export class Taking {
     if (body.kind === 'beat') this.#beats.add(envelope.producer, body)
     const effects = this.#stepMachine(position, { ...envelope, body })
     for (const effect of effects) {
-      if (effect.kind === 'headMoved' || effect.kind === 'marksMoved') this.#decidedAt = position
+      if (effect.kind === 'headMoved' || effect.kind === 'finalityMoved') this.#decidedAt = position
       this.#note(effect, body.kind === 'framePart' ? body : undefined, frame)
     }
     this.#lastRecord = bytes
@@ -124,7 +124,7 @@ export class Taking {
         return shelf.keepPart(effect.producer, effect.index, Uint8Array.from(part.bytes))
       case 'partsDropped':
         return shelf.dropParts(effect.producer)
-      case 'frameWhole':
+      case 'frameComplete':
         shelf.putFrame(effect.frame.block.hash, shelf.takeParts(effect.frame.producer))
         this.#frames.set(effect.frame.block.hash, { named: effect.frame, ready: frame })
         return
@@ -138,7 +138,7 @@ export class Taking {
         return shelf.discard(effect.blocks, effect.from)
       case 'alarm':
         return this.#tellAlarm(effect.alarm)
-      case 'marksMoved': // read from fork choice at the end
+      case 'finalityMoved': // read from fork choice at the end
         return
       case 'adopted':
       case 'rebased':

@@ -308,7 +308,7 @@ test('catch-up rejects a store that was interrupted on its way to a block that t
     if (snapshot.catchingUpTo !== undefined) break
   }
   await assert.rejects(live(feed, kv, { blocksAtOnce: 20, blocksMin: 1 }, { until: 10 }), {
-    code: 'replica/half-way',
+    code: 'replica/incomplete-batch',
   })
 })
 

@@ -190,7 +190,7 @@ async function passReorganisation(
 
 function halfWay(begun: number): Fault {
   return new Fault(
-    'replica/half-way',
+    'replica/incomplete-batch',
     `catch-up was interrupted on its way to block ${begun}, which the feed no longer has: delete the store's directory to resync`,
     { begun },
   )

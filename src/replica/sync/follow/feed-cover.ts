@@ -38,7 +38,7 @@ export function coverSeconds(samples: readonly CoverSample[], position: number):
 }
 
 /**
- * Polls the feed's bounds and updates the metrics and the `feed/short` condition, until the signal is
+ * Polls the feed's bounds and updates the metrics and the `feed/low-retention` condition, until the signal is
  * aborted.
  * @param bounds returns undefined while the feed is unreachable
  */
@@ -65,9 +65,9 @@ export async function watchFeedCover(
     metrics.feedFirst.set(bounds.first)
     if (seconds === undefined) return
     metrics.feedRetentionMargin.set(seconds)
-    const isShort = seconds < minSeconds * (conditions.has('feed/short') ? ENOUGH_AGAIN : 1)
+    const isShort = seconds < minSeconds * (conditions.has('feed/low-retention') ? ENOUGH_AGAIN : 1)
     const facts = { seconds: Math.round(seconds), position: board.applied(), feedFirst: bounds.first }
-    conditions.set('feed/short', isShort, facts)
+    conditions.set('feed/low-retention', isShort, facts)
   }
   while (!signal.aborted) {
     await look()

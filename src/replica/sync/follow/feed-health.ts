@@ -72,7 +72,7 @@ export function createFeedHealth(
     metrics.feedIdle.set(silentMs / 1_000)
     board.setSilentSeconds(silentMs / 1_000)
     // An unreachable feed is also silent. Report only one of the two conditions.
-    if (conditions.has('feed/away')) listenedSinceMs = nowMs
+    if (conditions.has('feed/unreachable')) listenedSinceMs = nowMs
     // A late check means that this process was paused, which is not the feed's fault.
     const lateMs = Math.max(0, nowMs - lookedMs - 2 * CHECK_INTERVAL_MS)
     listenedSinceMs = Math.min(nowMs, Math.max(heardMs, listenedSinceMs) + lateMs)

@@ -327,14 +327,14 @@ test('an unreachable feed is logged once, with the duration of the silence, and 
   const known = lines.length
   line.cut()
   await clock.advance(60_000)
-  assert.equal(value('condition{code="feed/away"}'), 1)
+  assert.equal(value('condition{code="feed/unreachable"}'), 1)
   assert.ok(board.silentSeconds() >= 59)
   assert.equal(ready(), 'ready', 'until --stale-after')
   line.mend()
   await clock.advance(5_500)
   assert.deepEqual(lines.slice(known), [
-    'the feed is unreachable or rejects the connection: retrying [feed/away]',
-    'the feed is reachable again [feed/away]',
+    'the feed is unreachable or rejects the connection: retrying [feed/unreachable]',
+    'the feed is reachable again [feed/unreachable]',
   ])
   await close()
 })
@@ -345,7 +345,7 @@ test('followFeed throws a Fault that retrying cannot fix', async () => {
   await feed.log.append([Uint8Array.of(1, 2, 3)])
   const { running, clock } = follow(feed)
   await clock.advance(10)
-  await assert.rejects(running, { code: 'wire/malformed' })
+  await assert.rejects(running, { code: 'codec/malformed' })
 })
 
 test('a replica continues after a feed gap and follows the later blocks', async () => {

@@ -60,7 +60,7 @@ type FollowWork = FollowParts & { readonly conditions: Conditions<ReplicaConditi
  * Keeps the store in sync with the feed until the signal is aborted. Reconnects with exponential backoff
  * after a transient Fault, and waits while the disk is full.
  *
- * @throws Fault wire/*, feed/foreign, replica/too-deep, store/*, and those of `prepareStore`
+ * @throws Fault codec/*, feed/foreign, replica/reorg-too-deep, store/*, and those of `prepareStore`
  */
 export async function followFeed(
   options: ApplierOptions & { readonly staleAfterMs: number; readonly feedRetentionMinMs?: number },
@@ -118,14 +118,14 @@ export async function followFeed(
         parts.onApplier?.(applier)
       } else await matchFeed(store, genesis, current)
       board.setFeedEnd((await current.bounds()).next)
-      conditions.set('feed/away', false)
+      conditions.set('feed/unreachable', false)
       pauseMs = RECONNECT_MS_MIN
       await consume(applier, current, { ...parts, forks, heard: health.heard }, signal)
       if (applier.isOver()) applier = undefined // start over, as after a process restart
     } catch (thrown) {
       if (signal.aborted) break
       if (!isPassing(thrown)) throw thrown
-      conditions.set('feed/away', true, { reason: messageOf(thrown) })
+      conditions.set('feed/unreachable', true, { reason: messageOf(thrown) })
       await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: the loop ends
       pauseMs = Math.min(RECONNECT_MS_MAX, 2 * pauseMs)
     } finally {
@@ -159,9 +159,9 @@ function isPassing(thrown: unknown): boolean {
 }
 
 const PASSING: readonly string[] = [
-  ...['feed/lost', 'net/unreachable', 'net/timeout', 'copy/no-source', 'snapshot/storage'],
+  ...['feed/lost', 'net/unreachable', 'net/timeout', 'state-sync/no-source', 'snapshot/storage'],
   // Faults of brokers and topics, which an operator can fix.
-  ...['feed/refused', 'feed/topic-missing', 'feed/topic-settings'],
+  ...['feed/rejected', 'feed/topic-missing', 'feed/topic-settings'],
 ]
 
 /**

@@ -63,7 +63,7 @@ export async function startingPointOf(
 /**
  * Initialises an empty store at another member's join point if the feed has been trimmed. An untrimmed feed
  * is read from its start instead, because that also yields all blocks.
- * @throws Fault copy/no-source, feed/foreign
+ * @throws Fault state-sync/no-source, feed/foreign
  */
 export async function joinTrimmed(
   store: Store,

@@ -91,7 +91,7 @@ test(
       waitFor(String(text), WAIT_MS, () => assert.match(replica.log, text) ?? true)
     await Promise.all([replica.start(WAIT_MS), master.start(WAIT_MS), feed.start(WAIT_MS)])
 
-    await logs(/history\/unproven.*receiptsRoot/)
+    await logs(/backfill\/unproven.*receiptsRoot/)
     await logs(/backfilling blocks.*secondsLeft/)
     assert.match(
       await (await fetch(`${url}/metrics`)).text(),

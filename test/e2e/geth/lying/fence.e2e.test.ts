@@ -70,7 +70,7 @@ test(
 
     const fence = (from: string) =>
       DroverProcess.run('fence', 'm1', '--from', from, '--master', cluster.operators[1] ?? '')
-    assert.match((await fence('3')).output, /block 2 would stay on the chain.*fence\/refused/)
+    assert.match((await fence('3')).output, /block 2 would stay on the chain.*fence\/rejected/)
     assert.equal((await fence('2')).code, 0)
     assert.equal(await liar.ended(), 1)
     assert.match(liar.log, /master\/fenced/)

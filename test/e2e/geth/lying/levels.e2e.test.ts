@@ -138,7 +138,7 @@ function judgeOf(feed: RecordLog) {
   return async () => {
     for (const { bytes } of await feed.read(next, { maxBytes: 1e9 }))
       for (const effect of machine.step(next++, decodeRecord(bytes)))
-        if (effect.kind === 'frameWhole') frame = effect.frame
+        if (effect.kind === 'frameComplete') frame = effect.frame
     return { head: machine.heads()?.head.number, isDisputed: machine.dispute() !== undefined, frame }
   }
 }

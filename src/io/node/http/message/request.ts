@@ -45,7 +45,7 @@ export class Request implements HttpRequest {
 }
 
 function clientGone(): Fault {
-  return new Fault('net/client-gone', 'client disconnected')
+  return new Fault('net/client-disconnected', 'client disconnected')
 }
 
 /** The remote end of the connection. */

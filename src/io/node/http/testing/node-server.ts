@@ -121,7 +121,8 @@ async function answer(
 ): Promise<void> {
   const controller = new AbortController()
   response.on('close', () => {
-    if (!response.writableFinished) controller.abort(new Fault('net/client-gone', 'client disconnected'))
+    if (!response.writableFinished)
+      controller.abort(new Fault('net/client-disconnected', 'client disconnected'))
   })
   try {
     const hasLength = request.headers['content-length'] !== undefined
@@ -171,7 +172,7 @@ function readBody(
     resolve(parts.length === 1 ? view(parts[0] as Uint8Array) : view(Buffer.concat(parts))),
   )
   request.on('error', reject)
-  request.on('close', () => reject(new Fault('net/client-gone', 'client disconnected')))
+  request.on('close', () => reject(new Fault('net/client-disconnected', 'client disconnected')))
   return promise
 }
 
